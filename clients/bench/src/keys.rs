@@ -122,7 +122,8 @@ mod tests {
         let mut seen = counts(&KeyChooser::new(Distribution::Zipf, count, theta), 1_000);
         seen.sort_unstable_by(|left, right| right.cmp(left));
         let zeta: f64 = (1..=count).map(|rank| (rank as f64).powf(-theta)).sum();
-        // Ranks 0 and 1 are exact in this method, the tail is an approximation.
+        // The generator is exact for ranks 0 and 1 but only approximates later ranks, which
+        // therefore get a wider tolerance.
         for (rank, tolerance) in [(0usize, 0.03), (1, 0.05), (9, 0.25), (99, 0.3)] {
             let expected = DRAWS as f64 * ((rank + 1) as f64).powf(-theta) / zeta;
             let error = (seen[rank] as f64 - expected).abs() / expected;
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn uniform_prefers_no_key() {
+    fn uniform_distribution_picks_keys_evenly() {
         let seen = counts(&KeyChooser::new(Distribution::Uniform, 100, 0.5), 100);
         assert!(seen.iter().all(|&count| (1_700..2_300).contains(&count)));
     }

@@ -34,8 +34,8 @@ async fn execute(session: &Session, text: &str, doing: &'static str) -> Result<(
     Ok(())
 }
 
-/// Backs off after a serialization failure. Any other error is returned, because the statement may
-/// have committed.
+/// Sleeps before a retry if `error` is a serialization failure and tries remain. Any other error is
+/// returned without a retry, because the statement may have committed.
 pub(crate) async fn pause_after_conflict(
     error: tokio_postgres::Error,
     tries: &mut u32,

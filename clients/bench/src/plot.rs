@@ -19,7 +19,8 @@ const MINIMUM_WIDTH: f64 = 640.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// The percentages that get a horizontal grid line.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
-/// Distinguishable without colours too: home is solid, foreign dashed.
+/// The label, colour and dash pattern of each curve. Home-region curves are solid and
+/// foreign-region curves are dashed, so that they also differ without colours.
 const STYLES: [(&str, &str, &str); 4] = [
     ("read home", "#1f77b4", ""),
     ("read foreign", "#1f77b4", "5 4"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Three significant digits, from a microsecond to ten minutes.
+/// The largest latency that the histograms record: ten minutes.
 const HIGHEST_MICROSECONDS: u64 = 600_000_000;
 
 fn new_histogram() -> Histogram<u64> {

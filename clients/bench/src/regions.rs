@@ -175,7 +175,7 @@ fn url_at(url: &str, address: &str) -> String {
     }
 }
 
-/// Appends the address if another URL already has this region's name.
+/// Returns `name`, with `address` appended if one of `targets` already has that name.
 fn unique_name(targets: &RegionTargets, name: String, address: &str) -> String {
     match targets.iter().any(|(known, _)| *known == name) {
         true => format!("{name} {address}"),

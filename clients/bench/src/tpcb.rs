@@ -35,7 +35,7 @@ pub(crate) struct Tpcb {
 
 impl Tpcb {
     pub(crate) fn new(options: &BenchOptions) -> Self {
-        // Validation keeps the scale at 10,000 at most, where account numbers still fit.
+        // Option validation limits the scale to 10,000, so that account numbers fit in an `i32`.
         Self { scale: i32::try_from(options.scale).unwrap_or(i32::MAX) }
     }
 
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differing_sum_is_reported() {
+    fn tpcb_check_reports_a_differing_sum() {
         assert!(disagreements(&[("a", 5), ("b", 5)]).is_empty());
         assert_eq!(disagreements(&[("a", 5), ("b", 5), ("c", 4)]), ["c sums to 4, but a to 5"]);
     }

@@ -98,7 +98,7 @@ pub(crate) struct Tpcc {
     pub(crate) customers: i32,
 }
 
-/// Converts an option that validation has already bounded.
+/// Converts a scale option to `i32`. Option validation has already checked that it fits.
 fn small(number: u32) -> i32 {
     i32::try_from(number).expect("validation keeps scales small")
 }

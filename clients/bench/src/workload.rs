@@ -106,9 +106,10 @@ impl Workload {
             WorkloadName::Bank => Self::Bank(Bank::new(options)),
             WorkloadName::Tpcb => Self::Tpcb(Tpcb::new(options)),
             WorkloadName::Tpcc => Self::Tpcc(Tpcc::new(options)),
-            // A placeholder: a run alternates between both kinds.
+            // `Counter::Plain` is a placeholder: the run alternates between the plain and the delta
+            // counter.
             WorkloadName::Counter => Self::Counter(Counter::Plain),
-            // A placeholder: a run creates one workload per region.
+            // Region 0 is a placeholder: the run creates one workload per region.
             WorkloadName::MultiRegion => Self::Regions(Regions::new(options, 0, regions)),
         }
     }

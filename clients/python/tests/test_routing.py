@@ -52,7 +52,7 @@ def test_a_standby_that_has_diverged_gets_no_reads() -> None:
     assert chosen(routing) == ("a1 a2", "a1 a2")
 
 
-def test_writes_follow_the_highest_epoch_and_never_return() -> None:
+def test_writes_never_return_to_an_earlier_epoch() -> None:
     routing = primary_and_standby()
     assert chosen(routing) == ("a1 a2", "b1")
     hear(routing, "a1", "switching")
@@ -137,7 +137,7 @@ def test_settings_that_would_be_ignored_are_refused(conninfo: str) -> None:
         Login(conninfo)
 
 
-def test_a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() -> None:
+def test_removed_standby_gets_neither_reads_nor_writes() -> None:
     routing = primary_and_standby()
     hear(routing, "a1", "primary", clusters=frozenset("ab"))
     assert chosen(routing) == ("a1 a2", "b1")
@@ -147,7 +147,7 @@ def test_a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_kn
     assert chosen(routing) == ("a1 a2", "a1 a2")
 
 
-def test_the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() -> None:
+def test_epoch_of_an_independent_cluster_is_forgotten() -> None:
     routing = primary_and_standby()
     hear(routing, "b1", "primary", 2)
     hear(routing, "b1", "primary", 2, global_id="other")

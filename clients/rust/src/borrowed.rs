@@ -27,7 +27,8 @@ impl BorrowedConnections {
         connection
     }
 
-    /// Returns `None` if the rollback fails; the connection is then closed.
+    /// Runs ROLLBACK on the connection if it was handed out by `writer` or `reader`. If the
+    /// rollback fails, closes the connection and returns `None`.
     pub(crate) async fn reset(&self, connection: Connection) -> Option<Connection> {
         let own = Arc::downgrade(&connection.statement_cache);
         let was_borrowed = self.caches().iter().any(|cache| cache.ptr_eq(&own));
@@ -38,7 +39,8 @@ impl BorrowedConnections {
             drop(Connection::take(connection));
             return None;
         }
-        // Removed only after the rollback, because this future may be dropped while it waits.
+        // Remove the entry only after the rollback. If this future is dropped while it waits, the
+        // connection must still be reset before its next use.
         self.caches().retain(|cache| !cache.ptr_eq(&own));
         Some(connection)
     }

@@ -29,8 +29,9 @@ pub struct Config {
     pub discovery: bool,
     /// The number of pooled connections per node. Default: 16.
     pub max_size: usize,
-    /// Limits the wait for a connection, the retries of a transaction, and the resolution of a lost COMMIT, each. It does
-    /// not limit statements. Default: 60 s.
+    /// The time limit that applies separately to waiting for a connection, to retrying a
+    /// transaction, and to finding the outcome of a COMMIT whose reply was lost. It does not limit
+    /// how long a statement runs. Default: 60 s.
     pub timeout: Duration,
     /// The pause between two probes of a node. Default: 500 ms.
     pub probe_interval: Duration,
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_would_be_ignored_are_refused() {
+    fn config_rejects_options_that_it_would_ignore() {
         for (url, expected) in [
             ("host=a", "postgresql:// URL"),
             ("postgresql:///d", "at least one host"),

@@ -25,7 +25,8 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// `None` also for an address such as `0.0.0.0:5432`, which names no host.
+    /// Parses `host:port`. Returns `None` if the text is malformed or is a wildcard address such as
+    /// `0.0.0.0:5432`.
     pub(crate) fn parse(text: &str) -> Option<Address> {
         let (host, port) = text.rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -57,7 +58,8 @@ impl Connector {
         Connector { postgres, tls: MakeRustlsConnect::new(config.tls.clone()) }
     }
 
-    /// Limits a whole login. tokio-postgres applies it only to the TCP handshake.
+    /// The time limit for connecting and logging in. tokio-postgres by itself applies
+    /// `connect_timeout` only to the TCP handshake.
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.postgres.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
@@ -70,7 +72,7 @@ impl Connector {
         let (client, connection) = self.postgres.connect(self.tls.clone()).await?;
         let task = tokio::spawn(async move {
             tokio::select! {
-                // An error of the connection reaches the application through its client.
+                // A connection error is ignored here, because calls on the `Client` report it.
                 _ = connection => {}
                 () = closed => {}
             }
@@ -94,7 +96,8 @@ pub(crate) struct Silence(pub(crate) watch::Receiver<bool>);
 impl Silence {
     pub(crate) async fn begins(mut self) {
         if self.0.wait_for(|is_silent| *is_silent).await.is_err() {
-            // The pool was dropped. A borrowed connection stays usable, so never signal.
+            // The pool was dropped. Connections that the application still holds must stay usable,
+            // so this future never completes.
             std::future::pending::<()>().await;
         }
     }
@@ -116,7 +119,8 @@ impl Connect for PoolConnector {
     }
 }
 
-/// tokio-postgres cannot remove hosts from a configuration.
+/// Builds a configuration with the login and connection settings of `source` but no hosts. They are
+/// copied one by one, because tokio-postgres cannot remove hosts from a configuration.
 fn without_hosts(source: &tokio_postgres::Config) -> tokio_postgres::Config {
     let mut config = tokio_postgres::Config::new();
     let is_default_idle = source.get_keepalives_idle() == config.get_keepalives_idle();

@@ -19,11 +19,11 @@ use crate::error::describe;
 use crate::probe::{self, Report};
 use crate::routing::Routing;
 
-/// The silence timeout elapses in this many sleeps, so that a stall of this process consumes only
-/// one of them.
+/// The silence timeout is split into this many sleeps. If this process stalls, only one sleep
+/// expires, so a healthy node is not marked as silent.
 const SILENCE_STEPS: u32 = 4;
-/// The shortest pause between two probes, even if failures of pooled connections request one
-/// sooner.
+/// The minimum pause between two probes. It applies even when a failed pooled connection requests
+/// an immediate probe.
 const MINIMUM_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pooled connections to one address.
@@ -55,7 +55,8 @@ impl Cluster {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Avoids the address until a probe has succeeded, and requests that probe now.
+    /// Stops routing to the address until its next successful probe, and requests an immediate
+    /// probe.
     pub(crate) fn suspect(&self, address: &Address, reason: String) {
         self.failed(address, reason);
         if let Some(node) = self.node(address) {
@@ -135,8 +136,9 @@ impl Monitor {
         }
     }
 
-    /// Marks the node as silent after the timeout. Never returns, so the probe continues: a login
-    /// to a distant node may take longer.
+    /// Marks the node as silent once the silence timeout has passed. Never returns, so that the
+    /// concurrent probe is not cancelled: a login to a distant node may take longer than the
+    /// timeout.
     async fn watch_for_silence<Never>(&self) -> Never {
         for _ in 0..SILENCE_STEPS {
             sleep(self.cluster.config.silence_timeout / SILENCE_STEPS).await;
@@ -162,8 +164,8 @@ impl Monitor {
     async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
         let (client, task) = self.connector.open(std::future::pending()).await?;
         let client = ClientWrapper::new(client, task);
-        // A node that is waiting for a quorum then returns an error in time, and does not count as
-        // silent.
+        // With this statement timeout, a node that is waiting for a quorum answers the probe with
+        // an error before the silence timeout, and so does not count as silent.
         let limit = (self.cluster.config.silence_timeout / 2).as_millis().clamp(1, 60_000);
         client.batch_execute(&format!("SET statement_timeout = {limit}")).await?;
         Ok(client)

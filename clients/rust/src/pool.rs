@@ -145,7 +145,8 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// Wrong credentials, or a missing database or privilege. Every node would return the same error.
+/// Whether the login failed because of wrong credentials, a missing database or a missing
+/// privilege. Every node would return the same error.
 fn is_login_refused(error: &tokio_postgres::Error) -> bool {
     error.code().is_some_and(|code| matches!(code.code().get(..2), Some("28" | "3D" | "42")))
 }

@@ -16,7 +16,7 @@ pub(crate) enum Role {
     Primary,
     Switching,
     Standby,
-    /// Seeding, fenced, or a role of a later release.
+    /// The cluster is being seeded, is fenced, or reports a role that this client does not know.
     Unusable,
 }
 
@@ -40,7 +40,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// `None` if the node is missing from its own topology.
+    /// Parses the result of the probe query. Returns `None` if the row of the answering node is
+    /// missing or malformed.
     pub(crate) fn parse(messages: &[SimpleQueryMessage], round_trip: Duration) -> Option<Report> {
         let rows: Vec<&SimpleQueryRow> = rows(messages).collect();
         let own = rows.iter().find(|row| field(row, "is_self") == Some("t"))?;

@@ -15,7 +15,8 @@ use crate::probe::{Report, Role};
 
 /// Addresses within this much of the shortest round trip count as equally near.
 const LATENCY_WINDOW: Duration = Duration::from_millis(15);
-/// An address's round trip is the shortest of this many, since load only ever adds to it.
+/// The number of recent round-trip times kept per address. Routing uses their minimum, because load
+/// can only lengthen a round trip.
 const ROUND_TRIP_SAMPLES: usize = 16;
 const MAXIMUM_ADDRESSES: usize = 1_024;
 
@@ -114,7 +115,8 @@ impl Routing {
         }
     }
 
-    /// Also forgets a discovered address that the other nodes no longer list.
+    /// Marks the address as unusable. If it is not a seed and no responding node lists it any more,
+    /// removes it altogether.
     fn set_unusable(&mut self, address: &Address, health: Health) {
         let Some(target) = self.targets.get_mut(address) else { return };
         target.health = health;
@@ -172,8 +174,8 @@ impl Routing {
         usable.into_iter().map(|one| one.address).collect()
     }
 
-    /// At most one writable and one read-only address of each node. An advertised address beats a seed, which may be a
-    /// load balancer.
+    /// The usable addresses: at most one writable and one read-only address per node. An address
+    /// that the node advertises is preferred to a seed address, which may be a load balancer.
     fn usable(&self) -> Vec<Candidate<'_>> {
         let (mut candidates, epoch) = (BTreeMap::new(), self.members.epoch());
         for (address, target) in &self.targets {
@@ -194,7 +196,8 @@ impl Routing {
     fn serves_reads(&self, report: &Report) -> bool {
         match report.role {
             Role::Primary | Role::Switching => true,
-            // A standby without a lag has diverged from the primary's history.
+            // A standby reports no lag value if it has diverged from the primary's history. It then
+            // serves no reads.
             Role::Standby => report
                 .lag_seconds
                 .is_some_and(|lag| self.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())),

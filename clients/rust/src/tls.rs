@@ -76,7 +76,8 @@ fn roots(file: &str) -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-/// Still checks that the server owns its certificate, on which SCRAM's channel binding relies.
+/// A verifier that accepts any server certificate. It still checks that the server holds the
+/// certificate's private key, because SCRAM channel binding relies on that check.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 

@@ -23,14 +23,16 @@ use crate::pool::{Connection, Pool};
 use crate::probe;
 use crate::routing::Access;
 
-/// Also fails if the body has swallowed an error, where COMMIT would roll back silently.
+/// Runs just before COMMIT, to fetch the transaction id and set a short idle timeout. It fails if
+/// the body has ignored an error; COMMIT alone would then roll back without reporting a failure.
 const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
     set_config('idle_in_transaction_session_timeout', '5s', true)";
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// The node was found writable before each attempt, so repeated 25006 errors mean that the role or
-/// the body is read-only.
+/// The limit on `read_only_sql_transaction` (25006) errors for one transaction. Each attempt goes
+/// to a node that was writable when probed, so repeated errors mean that the role or the body is
+/// read-only.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -55,7 +57,8 @@ impl Transaction {
     async fn end(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
         let ended = self.batch_execute(statement).await;
         let is_idle = ended.as_ref().err().is_none_or(|error| !is_disconnected(error));
-        // If the body kept a handle, it could still start a transaction on the connection.
+        // Do not reuse the connection if the body kept a `Transaction` handle, because it could
+        // still run statements through that handle.
         self.0.is_reusable.store(is_idle && Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
         ended
     }
@@ -70,7 +73,8 @@ impl Deref for Transaction {
 }
 
 impl Drop for Lease {
-    /// Closes the connection of a transaction whose future was dropped, which rolls it back.
+    /// Closes the connection unless the transaction ended cleanly, for example when its future was
+    /// dropped. The server then rolls the transaction back.
     fn drop(&mut self) {
         if !*self.is_reusable.get_mut() {
             drop(self.connection.take().map(Connection::take));
@@ -81,7 +85,7 @@ impl Drop for Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Retry {
     Conflict,
-    /// The cluster may have stopped being primary.
+    /// The node rejected a write as read-only; its cluster may no longer be the primary.
     ReadOnly,
     NodeFailure,
 }
@@ -109,7 +113,7 @@ fn proves_abort(error: &tokio_postgres::Error) -> bool {
     is_violation || matches!(retry_of(error), Some(Retry::Conflict | Retry::ReadOnly))
 }
 
-/// An attempt that did not commit, unless the error is [`Error::OutcomeUnknown`].
+/// Why an attempt failed. Nothing was committed, unless the error is [`Error::OutcomeUnknown`].
 enum Failure {
     Retryable(Retry, tokio_postgres::Error),
     Final(Error),
@@ -258,7 +262,8 @@ impl Pool {
             }
         };
         let Err(error) = transaction.end("COMMIT").await else { return Ok(result) };
-        // The status query may need this slot of the pool.
+        // Release the connection first, because the status query below may need its slot in the
+        // pool.
         drop(transaction);
         match id {
             Some(id) if !proves_abort(&error) && self.committed(id).await? => Ok(result),
@@ -274,7 +279,8 @@ fn begin(access: Access, isolation: Option<IsolationLevel>) -> String {
         Some(IsolationLevel::ReadUncommitted) => " ISOLATION LEVEL READ UNCOMMITTED",
         Some(IsolationLevel::ReadCommitted) => " ISOLATION LEVEL READ COMMITTED",
         Some(IsolationLevel::RepeatableRead) => " ISOLATION LEVEL REPEATABLE READ",
-        // The enum is not exhaustive, and no level is stronger than this one.
+        // `IsolationLevel` is non-exhaustive. SERIALIZABLE is the strongest level, so it is also
+        // safe for unknown variants.
         Some(_) => " ISOLATION LEVEL SERIALIZABLE",
     };
     format!("BEGIN{level}{}", if access == Access::Read { " READ ONLY" } else { "" })

@@ -38,7 +38,7 @@ pub struct ConnectOptions {
 
 impl std::fmt::Debug for ConnectOptions {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The URL is omitted too, because it may contain the password.
+        // Omit the password, and also the URL because it may contain the password.
         formatter
             .debug_struct("ConnectOptions")
             .field("host", &self.host)
@@ -158,7 +158,7 @@ pub async fn open(
 ) -> Result<Session, ConnectError> {
     let (server, (client, mut connection)) =
         transport::connect_to_any(options, first, |server, transport| async move {
-            // TLS has been negotiated already.
+            // `transport` has already negotiated TLS, so the driver must not negotiate it again.
             let mut config = server.target.config.clone();
             let login =
                 config.ssl_mode(SslMode::Disable).connect_raw(transport.stream, NoTls).await;

@@ -39,8 +39,8 @@ impl<'a> CopyInput<'a> {
         }
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         while chunk.len() < CHUNK_BYTES && !self.is_finished {
-            // Without a declared encoding the server decodes the data, so that COPY's ENCODING
-            // option works.
+            // If the script declares no encoding, send the raw bytes and let the server decode
+            // them, so that COPY's ENCODING option works.
             let line = match charset.is_identity() {
                 true => self.source.next_raw_line().await?.map(Bytes::from),
                 false => self.source.next_line(charset).await?.map(Bytes::from),

@@ -36,8 +36,9 @@ const MENU_NAME: &str = "completion";
 pub(crate) struct PaintedLine(Arc<Mutex<(String, usize)>>);
 
 impl PaintedLine {
-    /// The text that follows `before`. Keys that arrive in one batch are not painted individually,
-    /// so the cursor may have moved, or text may have been inserted at it.
+    /// Returns the text after the cursor, given the text `before` it. The editor does not repaint
+    /// between keys that arrive in one batch, so since the last paint the cursor may have moved, or
+    /// text may have been inserted at the cursor.
     fn after(&self, before: &str) -> String {
         let (line, cursor) = &*self.0.lock();
         line.strip_prefix(before).or(line.get(*cursor..)).unwrap_or_default().to_owned()
@@ -82,7 +83,8 @@ pub(crate) fn configure(editor: Reedline, colour: Colour, painted: &PaintedLine)
     let open_or_advance = vec![ReedlineEvent::Menu(MENU_NAME.to_owned()), ReedlineEvent::MenuNext];
     keys.add_binding(KeyModifiers::NONE, KeyCode::Tab, ReedlineEvent::UntilFound(open_or_advance));
     keys.add_binding(KeyModifiers::SHIFT, KeyCode::BackTab, ReedlineEvent::MenuPrevious);
-    // The marker replaces the prompt's indicator, which is a space.
+    // While the menu is open, its marker replaces the prompt's indicator. Both are a space, so the
+    // prompt does not change.
     let menu = ColumnarMenu::default().with_name(MENU_NAME).with_marker(" ");
     editor
         .with_ansi_colors(colour == Colour::On)

@@ -53,7 +53,7 @@ pub const EXIT_INTERRUPTED: i32 = 130;
 /// The options of `quorate sql`.
 #[derive(Clone, Debug, Default)]
 pub struct ShellOptions {
-    /// This field and the next seven are those of [`ConnectOptions`].
+    /// The fields from `url` to `insecure` mean the same as in [`ConnectOptions`].
     pub url: Option<String>,
     pub host: Option<String>,
     pub port: Option<u16>,

@@ -77,7 +77,8 @@ impl LineSource {
         }
     }
 
-    /// The next line without conversion from a declared encoding. In a file with CR line ends it ends in LF.
+    /// Returns the next line without converting it from the declared encoding. A CR line end is
+    /// replaced with LF.
     pub(crate) async fn next_raw_line(&mut self) -> Result<Option<BytesMut>, ShellError> {
         let mut scanned = 0;
         let length = loop {

@@ -112,7 +112,7 @@ impl Response<'_> {
                 self.print_error(&text)?;
             }
             (Message::ReadyForQuery(_), _) => self.is_finished = true,
-            // The remaining messages have no output.
+            // All other message types print nothing.
             _ => {}
         }
         Ok(())
@@ -157,7 +157,8 @@ impl Response<'_> {
                 Ok(None) => return Ok(()),
                 Err(error) => return self.abort_copy().await.and(Err(error)),
             };
-            // After an error the remaining lines are still read, or they would be run as SQL.
+            // After an error, stop sending but keep reading the COPY data. Otherwise the remaining
+            // data lines would be run as SQL.
             if self.outcome == Outcome::Done {
                 self.runner.session.send(&messages).await;
             }

@@ -41,9 +41,9 @@ pub(crate) struct Runner {
     pub(crate) is_timing: bool,
     pub(crate) is_quiet: bool,
     pub(crate) is_interactive: bool,
-    /// For standard error.
+    /// Whether standard error is coloured.
     pub(crate) error_colour: Colour,
-    /// For standard output.
+    /// Whether standard output is coloured.
     pub(crate) colour: Colour,
     /// The `FILE:LINE` prefix of errors while a file runs.
     pub(crate) location: Option<String>,
@@ -52,7 +52,8 @@ pub(crate) struct Runner {
     pub(crate) more: Option<More>,
     /// The encoding of scripts and of their COPY data.
     pub(crate) input_charset: Charset,
-    /// The key of `\restrict`, which disables all other backslash commands.
+    /// The key given to `\restrict`. While it is set, every backslash command except `\unrestrict`
+    /// is disabled.
     pub(crate) restrict_key: Option<String>,
     /// The names that completion has cached may be out of date.
     pub(crate) has_stale_names: bool,

@@ -16,7 +16,7 @@ pub(crate) struct ShellSession {
 }
 
 impl ShellSession {
-    /// Also returns the notices of the session's start.
+    /// Opens a session, and returns it with the notices that the server sent during the login.
     pub(crate) async fn open(
         options: &ConnectOptions,
     ) -> Result<(ShellSession, Vec<Diagnostic>), ConnectError> {

@@ -123,8 +123,8 @@ impl Splitter {
                         self.line += 1;
                     }
                     self.position += if skips { 2 } else { 1 };
-                    // A doubled quote is treated as two adjacent strings, which ends at the same
-                    // place.
+                    // A doubled quote (`''`) needs no special case: scanning it as two adjacent
+                    // strings finds the same end.
                     if byte == b'\'' {
                         self.state = State::Plain;
                     }

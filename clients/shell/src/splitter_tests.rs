@@ -78,7 +78,7 @@ fn splitter_reports_the_first_line_of_each_statement() {
 }
 
 #[test]
-fn an_open_construct_is_not_blank_but_a_comment_is() {
+fn splitter_is_blank_after_a_comment_but_not_an_unfinished_statement() {
     for text in ["select", "select (", "'", "\"", "$$", "/*"] {
         let mut splitter = Splitter::default();
         splitter.push(text);

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn verification_is_never_weaker_than_what_was_asked_for() {
+    fn tls_verification_is_never_weaker_than_requested() {
         assert_eq!(
             of_url("postgresql://h/d?sslmode=verify-ca").expect("valid").verification(),
             Verification::Chain

@@ -66,8 +66,10 @@ impl Descriptor {
         (key_in(database, crate::descriptor_key(self.oid())), names.collect())
     }
 
-    /// Converts the descriptor from the view of one database to that of another: a role's
-    /// `default_privileges` become those of `to`. Descriptors are stored as `postgres` sees them.
+    /// Converts a descriptor as database `from` sees it to the form that database `to` sees. Only
+    /// roles differ: `default_privileges` holds the entries of the viewing database, and
+    /// `default_privileges_elsewhere` holds all others. Descriptors are stored as the database
+    /// `postgres` sees them.
     pub fn as_seen_by(mut self, from: Oid, to: Oid) -> Descriptor {
         if let Descriptor::Role(role) = &mut self {
             switch_default_privileges(role, from, to);

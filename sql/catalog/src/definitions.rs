@@ -35,7 +35,7 @@ pub fn trigger_condition(
     shown(scope, Owner::Relation(relation), Usage::Trigger, sql, pretty)
 }
 
-/// A column, domain or argument default of this type.
+/// The SQL text of a column, domain or argument default whose target type is `ty`.
 pub fn default(scope: &Scope<'_>, ty: Oid, text: &str) -> String {
     shown(scope, Owner::None, Usage::Default(types::SqlType::new(ty)), text, false)
 }
@@ -50,7 +50,8 @@ pub fn expressions(
     if bound::is_bound(list) {
         return expression(scope, relation, list, pretty);
     }
-    // Unbound text does not record its usage, so look for it among the relation's definitions.
+    // Plain SQL text does not say what kind of definition it is. Find the same text among the
+    // relation's definitions to learn its `Usage`.
     let stored = relation.map(bound::stored_in_relation).unwrap_or_default();
     if let Some(stored) = stored.iter().find(|stored| stored.text == list) {
         return shown(scope, stored.owner, stored.usage, list, pretty);
@@ -81,7 +82,7 @@ fn printer<'a>(scope: &Scope<'a>, tree: &'a Tree, owner: Owner<'a>, pretty: bool
     Printer::new(tree, scope.catalog, owner, Style::Display { session: scope.context, pretty })
 }
 
-/// A definition that does not bind is shown as it is stored.
+/// Prints a stored definition. If it cannot be bound or printed, returns its stored SQL unchanged.
 fn shown(scope: &Scope<'_>, owner: Owner<'_>, usage: Usage, text: &str, pretty: bool) -> String {
     let printed = tree(scope, owner, usage, text)
         .and_then(|tree| printer(scope, &tree, owner, pretty).print());
@@ -202,7 +203,8 @@ pub fn index(scope: &Scope<'_>, relation: &Relation, index: &Index, qualified: b
         "CREATE {}INDEX {} ON {}{table} USING {method} ({})",
         if relation.is_key(index) { "UNIQUE " } else { "" },
         quote_identifier(&index.name),
-        // The indexes of partitions have definitions of their own.
+        // Print ONLY for a partitioned table, because each partition's index has its own CREATE
+        // INDEX statement.
         if relation.is_partitioned() { "ONLY " } else { "" },
         columns.join(", ")
     );

@@ -101,7 +101,9 @@ pub struct Role {
     pub comment: Option<String>,
     /// `ALTER DEFAULT PRIVILEGES` in other databases, by database.
     pub default_privileges_elsewhere: Vec<(Oid, Vec<DefaultPrivileges>)>,
-    /// False for roles of the first release, which did not record their creator: CREATEROLE suffices to administer them.
+    /// Whether administering this role requires the ADMIN option on it. False for roles that were
+    /// created by the first release, which did not record a role's creator: any role with
+    /// CREATEROLE may administer those roles.
     pub requires_admin_option: bool,
 }
 
@@ -111,8 +113,8 @@ pub struct DefaultPrivileges {
     pub oid: Oid,
     /// `r` table or view, `S` sequence, `f` function, `n` schema.
     pub kind: char,
-    /// With 0, the grants replace the built-in defaults in all schemas. With a schema, they are
-    /// added in that schema.
+    /// The schema that the entry applies to; its grants are added to the global defaults there. If
+    /// 0, the entry applies to all schemas and replaces the built-in defaults.
     pub schema: Oid,
     pub grants: Vec<Grant>,
 }
@@ -136,8 +138,8 @@ pub struct UserType {
     pub kind: UserTypeKind,
     pub comment: Option<String>,
     pub grants: Option<Vec<Grant>>,
-    /// The `COLLATE` clauses of a composite type's fields, by field name. That of a domain has the
-    /// empty name.
+    /// The `COLLATE` clauses of a composite type's fields, by field name. A domain's collation is
+    /// stored under the empty name.
     pub collations: Vec<(String, String)>,
     /// The names of a domain's NOT VALID constraints.
     pub unvalidated: Vec<String>,
@@ -146,8 +148,8 @@ pub struct UserType {
 }
 
 impl UserType {
-    /// Renames a constraint or field in `unvalidated` and `part_comments`, or removes it from them
-    /// with `None`.
+    /// Renames a constraint or field in `unvalidated` and `part_comments`. If `new` is `None`,
+    /// removes its entries instead.
     pub fn rename_part(&mut self, old: &str, new: Option<&str>) {
         let keep = |name: &mut String| name != old || new.map(|new| new.clone_into(name)).is_some();
         self.unvalidated.retain_mut(keep);
@@ -407,7 +409,8 @@ pub enum ConstraintKind {
 /// `EXCLUDE USING …`: no two rows for which all operators hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusion {
-    /// The index has the columns that are compared for equality first, then the others.
+    /// The index that enforces the constraint. The columns that are compared for equality come
+    /// first in it.
     pub index: Oid,
     /// Each element's position among the index's columns and its operator, in written order.
     pub elements: Vec<(u16, String)>,
@@ -423,7 +426,8 @@ pub struct ForeignKey {
     pub match_full: bool,
     pub on_delete: ReferentialAction,
     pub on_update: ReferentialAction,
-    /// `SET NULL (columns)`, `SET DEFAULT (columns)`; empty is all.
+    /// The columns in `ON DELETE SET NULL (columns)` or `SET DEFAULT (columns)`. If empty, all
+    /// columns of the foreign key are set.
     pub delete_set_columns: Vec<AttributeNumber>,
 }
 
@@ -536,7 +540,7 @@ pub struct MovingParts {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RoutineArgument {
-    /// Empty if it has none.
+    /// Empty for an unnamed argument.
     pub name: String,
     /// As in `pg_proc.proargmodes`: `i`, `o`, `b`, `v`, `t`.
     pub mode: char,
@@ -583,7 +587,8 @@ impl Routine {
 }
 
 impl Index {
-    /// Precedes `method` where an inverted index serves a method other than `gin`.
+    /// The prefix of `method` that marks a `gist`, `spgist` or `brin` index as stored in an
+    /// inverted index. A `gin` index is always inverted and has no prefix.
     pub const INVERTED: &str = "inverted ";
 
     /// The method as SQL names it.
@@ -591,7 +596,8 @@ impl Index {
         self.method.trim_start_matches(Index::INVERTED)
     }
 
-    /// Whether a row has one entry for each element of its values.
+    /// Whether this is an inverted index, in which a row has one entry for each element of its
+    /// indexed values.
     pub fn is_inverted(&self) -> bool {
         self.method == "gin" || self.method.starts_with(Index::INVERTED)
     }
@@ -647,7 +653,8 @@ impl Relation {
         self.comment = None;
         self.marks.clustered_on = 0;
         self.index_statistics.clear();
-        // A view keeps its options in `view` too.
+        // Keep only `home_region`. A view's options can be removed here because the ones that have
+        // an effect are also stored in `view`.
         self.options.retain(|(name, _)| name == "home_region");
         for column in &mut self.columns {
             (column.comment, column.statistics_target) = (None, None);
@@ -709,7 +716,7 @@ impl Relation {
         self.indexes.iter().find(|index| index.oid == oid)
     }
 
-    /// Whether the table has partitions in place of rows.
+    /// Whether the table is partitioned. Its rows are then stored in its partitions.
     pub fn is_partitioned(&self) -> bool {
         self.partitioning.is_some()
     }

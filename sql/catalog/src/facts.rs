@@ -154,8 +154,9 @@ fn parse_rows() -> HashMap<&'static str, Vec<Row>> {
     tables
 }
 
-/// Adds the operator classes of inverted indexes. Each is its own family, whose row is the first
-/// `width` columns of the class's row.
+/// Appends the operator classes of inverted indexes to the rows of `pg_opclass` or `pg_opfamily`.
+/// Each class forms its own family, and a `pg_opfamily` row is a prefix of the `pg_opclass` row, so
+/// each row is cut to `width` columns.
 fn add_listed_classes(rows: &mut Vec<Row>, width: usize) {
     const FIRST_CLASS: Oid = 14_000;
     for (class, number) in functions::inverted::OperatorClass::all().iter().zip(FIRST_CLASS..) {

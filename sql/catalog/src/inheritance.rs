@@ -16,7 +16,8 @@ use crate::{AttributeNumber, Catalog, Column, Constraint, ConstraintKind, Relati
 pub struct Inheritance {
     /// In declaration order.
     pub parents: Vec<Oid>,
-    /// Columns without a local definition. They are dropped with the last parent's column.
+    /// Columns that are only inherited and not also declared locally. Such a column is dropped when
+    /// the last parent that has it drops it.
     pub columns: Vec<AttributeNumber>,
     /// Check constraints without a local definition.
     pub checks: Vec<Oid>,
@@ -26,7 +27,8 @@ pub struct Inheritance {
     pub(crate) children: Children,
 }
 
-/// Derived from other descriptors, and therefore ignored when two definitions are compared.
+/// The inheritance children of a table. They are derived from the children's descriptors, so
+/// equality ignores them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Children(pub BTreeSet<Oid>);
 
@@ -59,7 +61,8 @@ impl Relation {
         partitioned.chain(self.inheritance.parents.iter().copied())
     }
 
-    /// The parent's constraint, index or trigger that this partition's `object` was created for.
+    /// For a constraint, index or trigger `object` of this partition, the parent's object from
+    /// which it was cloned or to which it is attached.
     pub fn parent_object(&self, object: Oid) -> Option<Oid> {
         let link = self.partition.as_ref()?;
         link.inherited.iter().chain(&link.indexes).find(|pair| pair.0 == object).map(|pair| pair.1)
@@ -142,8 +145,8 @@ impl Catalog {
         table.parents().filter(has).collect()
     }
 
-    /// The constraints and constraint triggers with this name in the first schema that has any, and the partitions' copies
-    /// of them. Each comes with whether it is deferrable.
+    /// Finds the constraints and constraint triggers with this name in the first of `schemas` that
+    /// has any, together with their copies on partitions. Returns pairs of (OID, is deferrable).
     pub fn constraints_named(&self, schemas: &[Oid], name: &str) -> Vec<(Oid, bool)> {
         let mut pending = Vec::new();
         for schema in schemas {
@@ -167,7 +170,8 @@ impl Catalog {
         found
     }
 
-    /// Foreign keys that can reference rows of the table: those to it and those to a partitioned table above it.
+    /// The foreign keys that can reference rows of `table`: keys that reference the table itself,
+    /// or any partitioned table that it is a direct or indirect partition of.
     pub fn foreign_keys_into(&self, table: Oid) -> Vec<(Arc<Relation>, Constraint)> {
         let above = closure(table, |oid| {
             let link = self.relation(oid).and_then(|table| table.partition.as_ref());

@@ -76,8 +76,8 @@ fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
         && let Some(wanted @ Datum::Uuid(id)) = scope.equal("transaction_id")
     {
         rows.retain(|row| matches!(row.first(), Some(Datum::Uuid(known)) if known == id));
-        // The node lists only the recent transactions of its sessions. The cluster keeps every
-        // outcome for a day.
+        // The node lists only its own sessions' recent transactions. Look any other id up in the
+        // cluster, which keeps every outcome for a day.
         if rows.is_empty()
             && let Ok(state) = scope.context.transaction_status(**id)
         {
@@ -89,7 +89,8 @@ fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// Functions whose body is `Catalog`: `pg_get_indexdef`, `obj_description`, `nextval` …
+/// Calls a built-in function that needs the catalog (`FunctionBody::Catalog`), such as
+/// `pg_get_indexdef`, `obj_description` or `nextval`.
 pub fn call_function(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -101,7 +102,7 @@ pub fn call_function(
 
 pub use calls::notify;
 
-/// Functions whose body is `CatalogSet`.
+/// Calls a set-returning built-in function that needs the catalog (`FunctionBody::CatalogSet`).
 pub fn call_set_function(
     catalog: &Catalog,
     context: &dyn SystemContext,

@@ -313,7 +313,8 @@ fn undefined(code: &'static str, message: String) -> SqlError {
     SqlError::new(code, message)
 }
 
-/// Parses `name(type, …)`. With `may_be_none`, the operand `NONE` of an operator is 0.
+/// Parses `name(type, …)` into the name and the type OIDs. If `may_be_none` is true, accepts `NONE`
+/// for an operator's missing operand and returns 0 for it.
 fn signature<'t>(
     catalog: &Catalog,
     context: &dyn SystemContext,

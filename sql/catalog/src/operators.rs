@@ -63,8 +63,8 @@ pub fn definition(operator: &Operator) -> OperatorDef {
     }
 }
 
-/// The operators with this name in these schemas. Each hides those of later schemas with the same
-/// operand types.
+/// The operators with this name in `schemas`. If several have the same operand types, only the one
+/// in the earliest schema is returned.
 pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<OperatorDef> {
     let mut found: Vec<OperatorDef> = Vec::new();
     for schema in schemas {

@@ -179,8 +179,8 @@ fn same(left: &Datum, right: &Datum) -> bool {
     }
 }
 
-/// As [`place`], for an upper end and a key prefix: a MINVALUE or MAXVALUE in the next column
-/// breaks a tie.
+/// Like [`place`], for the upper end of a range and a prefix of the key. If the prefix equals the
+/// end, a MINVALUE or MAXVALUE in the end's next column decides the order.
 fn place_above(ends: &[End], key: &[Datum]) -> Ordering {
     place(ends, key).then_with(|| match ends.get(key.len()) {
         Some(End::Minimum) => Ordering::Less,
@@ -253,7 +253,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// `partitions` are those of the table, in any order.
+    /// Decodes and sorts the bounds of a table's `partitions`, which may be given in any order.
     pub fn of<'r>(
         partitioning: &Partitioning,
         partitions: impl IntoIterator<Item = &'r Relation>,
@@ -473,7 +473,9 @@ fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
                 let mut key = known.clone();
                 key.push(value.clone());
                 let (low, high) = (place(from, &key), place_above(to, &key));
-                // If all key columns are known, the upper end itself is excluded.
+                // The upper end is exclusive, but a key that equals it is ruled out only if all key
+                // columns are known. With only a prefix, later columns could still put the key in
+                // the range.
                 let is_whole = key.len() == from.len();
                 let above = high == Ordering::Less || high == Ordering::Equal && is_whole;
                 match restriction.comparison {

@@ -60,7 +60,8 @@ impl Catalog {
         self.present_access.is_past
     }
 
-    /// Whether the table has other policies now, which cannot be applied to its past definition.
+    /// Whether the table's row-level security policies have changed since this catalog's snapshot.
+    /// The current policies cannot be applied to the table's past definition.
     pub fn has_changed_policies(&self, table: Oid) -> bool {
         self.present_access.changed_policies.contains(&table)
     }
@@ -71,7 +72,8 @@ impl Catalog {
         self.present_access.superseded.contains(&object)
     }
 
-    /// This catalog under the access rules of a later one.
+    /// Returns this catalog's definitions combined with the roles, owners and grants of the later
+    /// catalog `present`, for a historical read.
     pub fn with_access_of(&self, present: &Catalog) -> Catalog {
         // Remove all roles first, because a name may have moved from one role to another.
         let mut changes: Vec<_> =
@@ -114,7 +116,9 @@ impl Catalog {
         catalog
     }
 
-    /// Whether roles, or access to an existing object, differ for this OID in a later catalog.
+    /// Whether the object `oid` affects access differently in the catalog `later`: it is a role or
+    /// a row security descriptor that has changed, or it exists in both catalogs with a different
+    /// owner or grants.
     pub fn differs_in_access(&self, later: &Catalog, oid: Oid) -> bool {
         let is_rule =
             |one: &Descriptor| matches!(one, Descriptor::Role(_) | Descriptor::RowSecurity(_));
@@ -147,7 +151,8 @@ fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
     });
     let mut found: BTreeSet<Oid> =
         relations.map(|one| one.oid).chain(routines.map(|one| one.oid)).collect();
-    // A plan lists an aggregate, but not its support functions.
+    // An aggregate is superseded if one of its support functions is, because a plan lists only the
+    // aggregate and not its support functions.
     for routine in old.routines() {
         let mut parts = routine.aggregate.iter().flat_map(|parts| parts.functions());
         if parts.any(|part| found.contains(&part)) {
@@ -181,8 +186,8 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
         (Routine(past), Some(Routine(now))) => routine_access(past, Some(&now)),
         (Routine(past), _) => routine_access(past, None),
         (Schema(past), _) => past.grants = None,
-        // These objects give no access to rows by themselves, or the caller replaces them with
-        // their current versions.
+        // Nothing to change here. These objects either give no access to rows by themselves, or are
+        // replaced with their current versions by the caller.
         (
             Database(_)
             | Type(_)

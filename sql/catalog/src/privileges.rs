@@ -52,7 +52,8 @@ pub fn is_superuser(catalog: &Catalog, role: Oid) -> bool {
     catalog.role(role).is_some_and(|role| role.superuser)
 }
 
-/// `role` and the roles that it reaches over the memberships that `follows` accepts, nearest first.
+/// `role` and all roles that it is a direct or indirect member of, nearest first. Only memberships
+/// for which `follows` returns true are traversed.
 pub fn reachable_roles(catalog: &Catalog, role: Oid, follows: fn(&Membership) -> bool) -> Vec<Oid> {
     crate::inheritance::closure(role, |role| {
         let memberships = catalog.role(role).into_iter().flat_map(|role| &role.member_of);
@@ -74,7 +75,8 @@ pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)
 }
 
-/// Whether `member` itself was granted `role` WITH ADMIN OPTION, or has CREATEROLE where that suffices.
+/// Whether `member` was directly granted `role` WITH ADMIN OPTION, or has CREATEROLE and `role` is
+/// not a superuser and does not require the ADMIN option.
 pub fn holds_admin_option(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     was_granted_admin(catalog, member, role) || administers_by_createrole(catalog, member, role)
 }
@@ -337,7 +339,8 @@ pub fn check_schema(
 /// Fails with 42501 unless the role has USAGE on the schema. A missing schema passes, and the name
 /// lookup reports it.
 pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> SqlResult<()> {
-    // The parser qualifies built-in functions with `pg_catalog`, which is searched for every role.
+    // Skip the check for `pg_catalog`: every role searches that schema, and the parser itself adds
+    // it as the qualifier of built-in functions.
     match name.and_then(|name| catalog.schema_by_name(name)).filter(|one| one.oid != PG_CATALOG) {
         Some(schema) => check_schema(catalog, role, schema, 'U'),
         None => Ok(()),

@@ -8,7 +8,8 @@ use crate::descriptor::{UserType, UserTypeKind};
 use crate::pg_catalog::classes::{btree_class_named, default_class_of};
 use crate::snapshot::Catalog;
 
-/// The user-defined range type that has this OID as its own or as that of its multirange.
+/// The user-defined range type for `type_oid`, which may be the OID of the range type or of its
+/// multirange type.
 pub(crate) fn range_type(catalog: &Catalog, type_oid: Oid) -> Option<RangeType> {
     let mut found = catalog.user_type(type_oid)?;
     if let UserTypeKind::Multirange { range } = &found.kind {

@@ -138,7 +138,8 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
     }
 
     fn serialize_str(self, value: &str) -> Done {
-        // Columns refer to a user's collation by an OID in a string.
+        // A column refers to a user-defined collation by a string that contains its OID, so such
+        // strings are renumbered too.
         let collation = functions::collations::user_oid(value);
         self.seen.extend(collation);
         let new =

@@ -109,8 +109,8 @@ pub fn definition(catalog: &Catalog, routine: &Routine) -> FunctionRef {
     }))
 }
 
-/// The functions with this name in these schemas. Each hides those of later schemas with the same
-/// argument types.
+/// The functions with this name in `schemas`. If several have the same argument types, only the one
+/// in the earliest schema is returned.
 pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<FunctionRef> {
     let mut found: Vec<FunctionRef> = Vec::new();
     for schema in schemas {

@@ -32,19 +32,20 @@ pub struct RowSecurity {
     pub policies: Vec<Policy>,
 }
 
-/// A rule about rows that some roles may see or write.
+/// A row-level security policy, as created by CREATE POLICY.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     pub oid: Oid,
     pub name: String,
     pub permissive: bool,
     pub command: PolicyCommand,
-    /// 0 is PUBLIC, and is then the only entry.
+    /// The roles that the policy applies to. PUBLIC is stored as a single entry, 0.
     pub roles: Vec<Oid>,
     /// A stored expression over [`ROW`].
     pub using: Option<String>,
     pub check: Option<String>,
-    /// A condition has a subquery. Only then can policies be recursive.
+    /// Whether USING or WITH CHECK contains a subquery. Only such policies can recurse into other
+    /// policies.
     pub has_subqueries: bool,
     /// The columns that the conditions read, as relation and attribute number. Number 0 is the
     /// relation itself.

@@ -108,7 +108,7 @@ pub fn int2_array(values: &[AttributeNumber]) -> Datum {
 
 fn vector(element: Oid, elements: Vec<Datum>) -> Datum {
     let mut array = Array::from_elements(element, elements);
-    // PostgreSQL's vectors count from 0.
+    // `int2vector` and `oidvector` are indexed from 0 in PostgreSQL.
     array.dimensions.iter_mut().for_each(|dimension| dimension.lower = 0);
     Datum::Array(Arc::new(array))
 }

@@ -365,7 +365,8 @@ impl Catalog {
         self.constraint_names.contains_key(&(schema, name.to_owned()))
     }
 
-    /// Derives the relation's children, and adds it to those of its parents.
+    /// Fills in the relation's list of inheritance children, and adds the relation to the list of
+    /// each of its parents.
     fn link_inheritance(&mut self, relation: &mut Relation) {
         let oid = relation.oid;
         let links = self.inheritance_links.range((oid, 0)..=(oid, Oid::MAX));

@@ -21,14 +21,16 @@ pub struct ExtendedStatistics {
     pub schema: Oid,
     pub owner: Oid,
     pub table: Oid,
-    /// Ascending.
+    /// The attribute numbers, in ascending order.
     pub columns: Vec<AttributeNumber>,
     /// As in `pg_statistic_ext.stxkind`: `d`, `f`, `m`, `e`, in this order.
     pub kinds: String,
-    /// −1: the largest target of the columns or the default; 0: nothing is gathered; at most 10,000.
+    /// The statistics target, at most 10,000. With 0, nothing is gathered. With −1, the largest
+    /// target of the columns is used, or else the default target.
     pub target: i32,
     pub comment: Option<String>,
-    /// Each is analyzed on its own, not in combination with others.
+    /// The stored expressions. ANALYZE gathers statistics for each expression separately, not in
+    /// combination with the columns or other expressions.
     pub expressions: Vec<String>,
 }
 
@@ -37,7 +39,7 @@ pub struct ExtendedStatistics {
 pub struct GroupStatistics {
     /// The statistics object.
     pub object: Oid,
-    /// Ascending.
+    /// The attribute numbers, in ascending order.
     pub columns: Vec<AttributeNumber>,
     /// The number of distinct value combinations for each subset of the columns.
     pub distinct: Vec<(Vec<AttributeNumber>, f64)>,
@@ -54,12 +56,13 @@ pub struct CommonCombination {
     pub values: Vec<Datum>,
     /// The fraction of rows that have it.
     pub fraction: f64,
-    /// The fraction that it would have if the columns were independent.
+    /// The fraction of rows that would have this combination if the columns were independent.
     pub independent: f64,
 }
 
 impl GroupStatistics {
-    /// The position of the expression that the group describes. Expressions are the columns −1, −2, ….
+    /// If this group describes an expression, its index in the statistics object's `expressions`.
+    /// Expressions are stored as the column numbers −1, −2 and so on.
     pub fn expression(&self) -> Option<usize> {
         usize::try_from(-1 - *self.columns.first()?).ok()
     }

@@ -89,17 +89,20 @@ pub struct CursorRow {
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
 pub struct AdvisoryKey {
-    /// The upper half of one number, or the first of two.
+    /// The upper 32 bits of a 64-bit key, or the first number of a two-number key.
     pub class: u32,
-    /// The lower half, or the second.
+    /// The lower 32 bits of a 64-bit key, or the second number of a two-number key.
     pub object: u32,
-    /// 1 for one number, 2 for two. With [`TABLE_PART`] or [`ROW_PART`], `class` is a table's OID.
+    /// The kind of key: 1 for a 64-bit key, 2 for a two-number key. [`TABLE_PART`] and [`ROW_PART`]
+    /// mark table and row locks, for which `class` is the table's OID.
     pub part: i16,
 }
 
-/// Marks a table lock, which `pg_locks` gets in the same list as the advisory locks.
+/// The `AdvisoryKey::part` of a table lock. Table locks are passed to `pg_locks` in the same list
+/// as advisory locks.
 pub const TABLE_PART: i16 = 0;
-/// Marks a row lock in that list.
+/// The `AdvisoryKey::part` of a row lock. Row locks are passed to `pg_locks` in the same list as
+/// advisory locks.
 pub const ROW_PART: i16 = -1;
 
 /// A request for an advisory lock.
@@ -107,7 +110,8 @@ pub const ROW_PART: i16 = -1;
 pub struct AdvisoryRequest {
     pub key: AdvisoryKey,
     pub is_shared: bool,
-    /// The lock is released at the end of the transaction, and not of the session.
+    /// If true, the lock is released when the transaction ends. Otherwise it is held until it is
+    /// unlocked or the session ends.
     pub for_transaction: bool,
     /// Wait for the lock. Otherwise the request fails if the lock is not available.
     pub waits: bool,
@@ -143,7 +147,8 @@ pub struct ColumnSummary {
     pub number: i16,
     pub null_fraction: f64,
     pub width: f64,
-    /// The number of distinct values. A negative number is minus their fraction of the rows.
+    /// The number of distinct values, as in `pg_stats.n_distinct`. A negative value is a negated
+    /// fraction of the row count: −1 means that all rows differ.
     pub distinct: f64,
     pub most_common: Vec<(Datum, f64)>,
     pub histogram: Vec<Datum>,
@@ -201,7 +206,8 @@ pub trait SystemContext: EvalContext {
         self.measure(table, index).map(|found| found.key_bytes + found.value_bytes)
     }
 
-    /// [`SystemContext::measure_bytes`], or its recent result for a large table.
+    /// Like [`SystemContext::measure_bytes`], but may return a recently cached result for a large
+    /// table.
     fn recent_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
         self.measure_bytes(table, index)
     }
@@ -301,8 +307,9 @@ pub trait SystemContext: EvalContext {
     /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too old.
     fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>>;
 
-    /// `pg_stat_statements_reset(user, database, queryid)`, where 0 matches all. With `None` it is
-    /// `pg_stat_reset()`, which resets the counters of tables.
+    /// With `Some((user, database, queryid))`, implements `pg_stat_statements_reset`, where 0
+    /// matches everything. With `None`, implements `pg_stat_reset()`, which resets the table
+    /// counters.
     fn reset_statistics(&self, _statements: Option<(Oid, Oid, i64)>) {}
 
     /// `pg_reload_conf()`: reads the configuration files again. Returns whether they were applied.

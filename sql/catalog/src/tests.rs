@@ -340,7 +340,7 @@ fn equality_conditions_filter_system_rows() {
     assert_eq!(count("pg_index", "indexrelid", Datum::Oid(30_001)), 1);
     assert_eq!(count("pg_type", "oid", Datum::Oid(oid::INT4)), 1);
     assert_eq!(count("pg_type", "oid", Datum::Oid(31_001)), 1);
-    // The overloads for text, a range and a multirange.
+    // `lower` has three overloads: for text, ranges and multiranges.
     assert_eq!(count("pg_proc", "proname", Datum::text("lower")), 3);
 }
 
@@ -450,7 +450,8 @@ fn privilege_functions_parse_lists_and_acl_items() {
     assert_eq!(shown(&rows[0][2]), "SELECT");
 }
 
-/// Descriptors from before partitions and ON COMMIT are four bytes shorter.
+/// A relation descriptor that was written before the fields for partitions and ON COMMIT were added
+/// is four bytes shorter, and must still decode.
 #[test]
 fn descriptor_without_appended_fields_decodes() {
     for relation in catalog().relations() {

@@ -10,7 +10,8 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::descriptor::UserTypeKind;
 use crate::snapshot::Catalog;
 
-/// The nesting limit for domains. A composite literal may have 64 times as many parentheses.
+/// The maximum depth of domains over domains. The text of a composite value may contain at most
+/// `MAX_NESTING * 64` opening parentheses.
 const MAX_NESTING: usize = 32;
 
 /// A field of a composite type: its name, type and modifier.
@@ -88,8 +89,8 @@ pub fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
     found
 }
 
-/// Checks NULLs against a domain. They do not pass through the input function, but the domain may
-/// reject them.
+/// Fails if `values` contains a NULL and `type_oid` is a domain that rejects NULL. This needs a
+/// separate check because NULLs bypass the type's input function.
 fn check_nulls<'v>(
     catalog: &Catalog,
     context: &dyn EvalContext,

@@ -13,7 +13,8 @@ use crate::option_values::{parse_boolean, parse_integer, parse_name, parse_text,
 use crate::routine::{self, invalid};
 use crate::{DdlEnvironment, lookup, operator, privileges, routine_alter, type_names};
 
-/// The options of one implementation, as written: the plain one, or the moving-aggregate one.
+/// The options, as written, for one of an aggregate's two implementations: the plain one (`SFUNC`,
+/// …) or the moving-aggregate one (`MSFUNC`, …).
 #[derive(Default)]
 struct ImplementationOptions {
     transition: Option<ObjectName>,
@@ -230,7 +231,8 @@ fn resolve_support_function(
                 || is_polymorphic(*declared)
                     && is_compatible_family(*given) == is_compatible_family(*declared)
         });
-    // One polymorphic type cannot stand for both a concrete type and any type.
+    // Reject a match in which the function's polymorphic parameters of one family would receive
+    // both a polymorphic and a concrete argument type.
     let pairs =
         || given.iter().zip(definition.arguments.iter()).filter(|pair| is_polymorphic(*pair.1));
     let is_mixed = pairs().any(|(open, family)| {

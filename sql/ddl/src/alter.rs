@@ -71,7 +71,8 @@ pub(crate) fn alter_table(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> SqlRe
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
     let converted: Vec<String> = alter.actions.iter().flat_map(using_columns).collect();
     actions.sort_by_key(|action| match action {
-        // USING reads the old row, so such a column is dropped after the type changes.
+        // If a USING clause reads a column that the statement also drops, drop the column after the
+        // type changes, because USING is evaluated on the old row.
         AlterTableAction::DropColumn { name, .. } if converted.contains(name) => (1, 1),
         _ => (pass_number(action), 0),
     });
@@ -247,8 +248,8 @@ fn put_with_parameters(ddl: &mut DdlContext<'_>, mut relation: Relation) -> SqlR
         }
     }
     let old = lookup::relation_by_oid(ddl.catalog(), relation.oid)?;
-    // A new home region needs a new table id, which changes every key and moves the rows to another
-    // shard.
+    // The home region is part of the table id, so changing it requires a rewrite under a new id.
+    // The rewrite changes every key and moves the rows to another shard.
     if catalog::is_stored(relation.kind)
         && table_ids::home_region(&old) != table_ids::home_region(&relation)
     {
@@ -366,8 +367,8 @@ fn validate_constraint(ddl: &mut DdlContext<'_>, mut table: Relation, name: &str
         ConstraintKind::ForeignKey(key) => Some(key.parent),
         _ => None,
     };
-    // Writers obey a constraint once it is committed, so rows that are valid in one snapshot stay
-    // valid.
+    // If the constraint is already committed, concurrent writers enforce it, so rows that are valid
+    // in this snapshot stay valid. The validation then need not conflict with those writers.
     let committed = ddl.environment().catalog().committed().relation(table_oid);
     let is_enforced = committed
         .is_some_and(|table| table.constraints.iter().any(|one| one.oid == constraint_oid));

@@ -71,7 +71,8 @@ pub(crate) fn add_column(
         }
         Some(text) => match expressions::constant_default(ddl.scope(), &table, &text, ty)? {
             Some(value) if value.is_null() && !not_null => {}
-            // A delta column must be stored in every row, so it needs a rewrite instead.
+            // Store a constant default as the column's `missing` value. A `merge = delta` column
+            // must be physically present in every row, so it falls through to the rewrite below.
             Some(value) if !value.is_null() && !new.column.merges_deltas() => {
                 let mut bytes = Vec::new();
                 encoding::spill::write_datum(&value, &mut bytes);
@@ -343,7 +344,8 @@ fn drop_identity(
     Ok(())
 }
 
-/// The stored form of `SET STATISTICS`.
+/// Validates the target of `SET STATISTICS` and returns the value to store. A target above the
+/// maximum is lowered, with a warning.
 pub(crate) fn check_statistics_target(
     effects: &mut EffectLog,
     target: Option<i32>,
@@ -383,7 +385,8 @@ pub(crate) fn require_retypable(
             Object::Policy(..) => ("in a policy definition", depends),
             Object::Trigger(..) => ("in a trigger definition", depends),
             Object::Routine(_) => ("by a function or procedure", depends),
-            // The table's own checks, indexes and statistics are bound again.
+            // Statistics objects and the table's own checks and indexes do not block the change,
+            // because they are bound again for the new type.
             Object::Statistics(_) => continue,
             _ if user.table() == Some(table.oid) => continue,
             _ => ("by another object", depends),
@@ -459,7 +462,8 @@ fn set_type(
         ddl.effects_mut().record_schema_change(table.oid, Rows::Unaffected);
     } else {
         let mut columns = vec![None; table.columns.len()];
-        // Without USING it is the old value, coerced to the new type as by assignment.
+        // Without USING, the new value is the old value, converted to the new type by an assignment
+        // cast.
         columns[position] =
             Some(transform.unwrap_or_else(|| catalog::quote_identifier(&column.name)));
         rewrite::rewrite_table(ddl, &mut table, old, columns)?;

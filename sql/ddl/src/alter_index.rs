@@ -66,7 +66,7 @@ pub(crate) fn alter_index(
     Ok(())
 }
 
-/// The number of an index column that is an expression.
+/// Resolves `column` to its number in the index. Fails unless that index column is an expression.
 fn expression_column(table: &Relation, index: &Index, column: &ColumnSelector) -> SqlResult<i16> {
     let (columns, of) = (index_attributes(table, index), &index.name);
     let found = match column {

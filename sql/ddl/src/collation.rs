@@ -183,7 +183,8 @@ pub(crate) fn collation_dependents(catalog: &Catalog, oid: Oid) -> Vec<(Object, 
     found.into_iter().map(|object| (object, false)).collect()
 }
 
-/// The stored name of a collation; `None` is the default.
+/// Resolves a COLLATE clause for a value of type `type_oid`, and returns the collation's stored
+/// name, or `None` for the default collation. Fails if the type is not collatable.
 pub(crate) fn resolve_for_type(
     scope: &Scope<'_>,
     collation: Option<&ObjectName>,

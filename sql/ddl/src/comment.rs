@@ -184,7 +184,8 @@ fn comment_extension(ddl: &mut DdlContext<'_>, name: &str, text: Option<String>)
         ddl.put(Descriptor::Extension(changed));
         return Ok(());
     }
-    // Dumps from old servers set the comment that plpgsql already has, so accept that one.
+    // Dumps from old PostgreSQL servers set the comment on `plpgsql` to its built-in text. Accept
+    // that as a no-op.
     match AVAILABLE_EXTENSIONS.iter().find(|(known, ..)| *known == name) {
         Some(("plpgsql", _, comment)) if text.as_deref() == Some(comment) => Ok(()),
         Some(("plpgsql", ..)) => Err(must_be_owner("extension", name)),

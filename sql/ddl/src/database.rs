@@ -159,7 +159,8 @@ fn parse_create_options(options: &[OptionItem]) -> SqlResult<CreateOptions<'_>> 
                 wanted.encoding_at = option.location;
             }
             "locale" => {
-                // First, so that LC_COLLATE and LC_CTYPE override it.
+                // Insert LOCALE at the front, so that explicit LC_COLLATE and LC_CTYPE options
+                // override it.
                 let both = value
                     .into_iter()
                     .flat_map(|value| [("LC_COLLATE", value), ("LC_CTYPE", value)]);

@@ -190,8 +190,8 @@ pub(crate) fn alter_domain(ddl: &mut DdlContext<'_>, alter: &AlterDomain) -> Sql
     Ok(())
 }
 
-/// Schedules the validation of all columns of the domain, or of domains based on it, against
-/// `check` or else NOT NULL.
+/// Schedules the validation of every column whose type is `domain` or a domain based on it. The
+/// values are tested against `check`, or for NOT NULL if `check` is `None`.
 fn validate_columns(
     ddl: &mut DdlContext<'_>,
     domain: Oid,

@@ -377,7 +377,8 @@ fn dependents_exist_error(
         .iter()
         .map(|(object, on)| {
             let on = match on {
-                // A foreign key depends on the index of the referenced key.
+                // When a foreign key depends on a key constraint, name the key's index in the
+                // message, as PostgreSQL does.
                 Object::Constraint(table, constraint)
                     if matches!(object, Object::Constraint(..)) =>
                 {

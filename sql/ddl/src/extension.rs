@@ -13,7 +13,8 @@ use crate::dependents::Object;
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::{lookup, privileges, set_schema};
 
-/// Any role that may create an extension counts as its owner.
+/// Fails unless the current role counts as the extension's owner. Any superuser, and any role with
+/// CREATE on the database, counts as the owner.
 pub(crate) fn require_extension_owner(scope: &Scope<'_>, name: &str) -> SqlResult<()> {
     if privileges::is_superuser(scope) || privileges::can_create_in_database(scope) {
         Ok(())

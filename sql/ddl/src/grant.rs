@@ -287,7 +287,8 @@ fn grant_relation(
         let mut letters = String::new();
         push_privilege(&mut letters, privilege, "column")?;
         for name in &privilege.columns {
-            // A privilege on any column covers the system columns.
+            // Ignore grants on system columns. They have no ACL, because a privilege on any column
+            // covers them.
             if relation.column(name).is_none()
                 && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
             {
@@ -312,8 +313,9 @@ fn grant_relation(
 }
 
 /// Handles GRANT and REVOKE on a built-in object, whose privileges are fixed. `public_privileges`
-/// holds the privileges of PUBLIC. Revoking one of them fails, and granting another raises a
-/// warning. Anything else would change nothing in PostgreSQL either.
+/// holds the privileges that PUBLIC has on it. Revoking any of these from PUBLIC fails, and
+/// granting a privilege that PUBLIC lacks raises a warning. All other cases are accepted as no-ops,
+/// because they would have no effect in PostgreSQL either.
 fn grant_built_in(
     effects: &mut EffectLog,
     grant: &Grant,

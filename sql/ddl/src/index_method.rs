@@ -71,8 +71,10 @@ pub(crate) fn check_class_options(method: &str, options: &[OptionItem]) -> SqlRe
     Ok(())
 }
 
-/// `gist` and `brin` over fixed-size scalars are ordered indexes. All other listed classes need an
-/// inverted index, which has no limit on the size of a value.
+/// Chooses whether the index is stored as an ordered or an inverted index, and records the choice
+/// in `index.method`. A `gist`, `spgist` or `brin` index is ordered if all its keys are fixed-size
+/// scalars and it has no INCLUDE columns. Otherwise it is inverted, which puts no limit on the size
+/// of a value. A `gin` index is always inverted.
 pub(crate) fn choose_structure(index: &mut Index) {
     let is_small = |column: &IndexColumn| match index.listed_class(column).map(|found| found.class)
     {
@@ -96,7 +98,8 @@ pub(crate) fn resolve_listed_class(
     type_oid: Oid,
     name: Option<&str>,
 ) -> SqlResult<String> {
-    // The first release offered these classes without requiring an extension.
+    // The built-in and `pg_trgm` classes of `gin` are available without CREATE EXTENSION, for
+    // compatibility with the first release.
     let is_original = |class: &OperatorClass| {
         class.method == "gin" && matches!(class.extension, None | Some("pg_trgm"))
     };
@@ -129,7 +132,8 @@ pub(crate) fn resolve_listed_class(
     Ok(class.name.clone())
 }
 
-/// The matching indexes, each as its constraint if it has one.
+/// The indexes for which `matches` returns true. An index that belongs to a constraint is returned
+/// as that constraint.
 pub(crate) fn indexes_where(catalog: &Catalog, matches: impl Fn(&Index) -> bool) -> Vec<Object> {
     let mut found = Vec::new();
     for table in catalog.relations() {
@@ -159,7 +163,8 @@ pub(crate) fn indexes_of_extension(catalog: &Catalog, extension: Oid) -> Vec<Obj
 pub(crate) fn reclassify_indexes(scope: &Scope<'_>, table: &mut Relation) -> SqlResult<()> {
     for index in &mut table.indexes {
         let method = index.access_method().to_owned();
-        // The index of an exclusion constraint is ordered, whichever method it names.
+        // Treat the index of an exclusion constraint as an ordered index, whatever access method
+        // the constraint names.
         let is_listed = has_listed_classes(&method)
             && !table.constraints.iter().any(|one| constraint_index(one) == Some(index.oid));
         for column in &mut index.columns {

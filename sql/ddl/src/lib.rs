@@ -39,7 +39,7 @@ pub trait DdlEnvironment: CatalogView {
         Ok(table.next_index)
     }
 
-    /// The cluster's home regions. A region's position is its number in table ids.
+    /// The cluster's home regions. A table id identifies a region by its position in this list.
     fn home_regions(&self) -> Vec<String> {
         Vec::new()
     }
@@ -90,8 +90,8 @@ pub struct DdlEffects {
     pub notices: Vec<SqlError>,
 }
 
-/// For each changed composite type, the old positions of the fields that it keeps. Added fields
-/// come after those.
+/// For each changed composite type, the former positions of the fields that remain, in their new
+/// order. Newly added fields follow the remaining fields and are not listed.
 pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
 
 /// An operation on stored rows that a DDL statement requires.
@@ -153,8 +153,8 @@ pub fn execute(statement: &Statement, environment: &dyn DdlEnvironment) -> SqlRe
     dispatch::execute(statement, environment)
 }
 
-/// Fails if another object in the session's catalog forbids the column type changes that lead from
-/// `old` to `new`.
+/// Fails if a column whose type differs between `old` and `new` is used by an object outside the
+/// table, such as a view, that forbids the type change.
 pub fn check_type_changes(
     old: &catalog::Relation,
     new: &catalog::Relation,
@@ -165,8 +165,8 @@ pub fn check_type_changes(
     let mut changed = pairs.filter(|(old, new)| {
         (old.type_oid, old.modifier, old.dropped) != (new.type_oid, new.modifier, new.dropped)
     });
-    // The statement has checked the table's own generated columns, policies and triggers, and may
-    // have dropped some.
+    // Skip the table's own generated columns, policies and triggers. The ALTER TABLE statement has
+    // already checked them, and may have dropped some.
     changed.try_for_each(|(column, _)| {
         alter_column::require_retypable(&scope, new, column, |user| user.table() != Some(new.oid))
     })

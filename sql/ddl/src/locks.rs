@@ -21,18 +21,21 @@ use crate::{DdlEffects, storage_parameters};
 /// The locks and dependencies that order a DDL statement against concurrent transactions.
 #[derive(Debug, Default)]
 pub struct Locks {
-    /// Existing objects that the statement changes, with the partitions of such tables.
+    /// The lock mode for each existing object that the statement changes, including the partitions
+    /// of changed tables.
     pub modes: BTreeMap<Oid, LockMode>,
     /// The tables that the statement names, in its order.
     pub(crate) named: Vec<Oid>,
     /// Objects that the statement newly refers to. They must not be dropped or redefined
     /// concurrently.
     pub dependencies: BTreeSet<Oid>,
-    /// Roles whose memberships were checked for a cycle. They must not change at all.
+    /// Roles whose memberships were read to rule out a membership cycle. Any concurrent change to
+    /// one of these roles must conflict with the statement.
     pub granted_roles: BTreeSet<Oid>,
 }
 
-/// The statement → lock mode table. A statement that is not listed takes the strongest mode.
+/// The lock mode that a statement takes on the objects that it changes. Statements that are not
+/// listed take ACCESS EXCLUSIVE.
 fn statement_mode(statement: &Statement) -> LockMode {
     match statement {
         Statement::Comment(_)
@@ -40,7 +43,8 @@ fn statement_mode(statement: &Statement) -> LockMode {
         | Statement::CreateStatistics(_)
         | Statement::AlterStatistics(_) => ShareUpdateExclusive,
         Statement::CreateIndex(_) => Share,
-        // CREATE TABLE changes the tables that its foreign keys reference.
+        // For CREATE TABLE, the mode applies to the existing tables that its foreign keys
+        // reference.
         Statement::CreateTable(_) | Statement::CreateTrigger(_) | Statement::AlterSequence(_) => {
             ShareRowExclusive
         }
@@ -60,7 +64,8 @@ pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
         | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
             ShareUpdateExclusive
         }
-        // Other options of a column change how it is written.
+        // Only the `n_distinct` options get the weak mode. Other column options, such as `merge`,
+        // change how the column is written.
         AlterTableAction::AlterColumn {
             action:
                 AlterColumnAction::SetOptions(options) | AlterColumnAction::ResetOptions(options),
@@ -137,7 +142,8 @@ impl Locks {
                         .extend(granted.flat_map(|one| before.memberships(one.role)));
                     locks.take(new.oid, ShareUpdateExclusive);
                 }
-                // Only DROP invalidates a reference to a role or a database.
+                // Altering a role or a database takes a weak lock, because only DROP can invalidate
+                // another statement's reference to it.
                 (Some(_), Descriptor::Database(new)) => locks.take(new.oid, ShareUpdateExclusive),
                 (Some(_), _) => locks.take(new.oid(), mode),
             }
@@ -178,8 +184,9 @@ impl Locks {
         *held = stronger(*held, mode);
     }
 
-    /// A lock on a table covers its partitions. Adding or removing a partition leaves the other
-    /// ones alone, but changes what readers of the table see.
+    /// Extends each table lock that blocks writers to the table's partitions. A statement that adds
+    /// or removes a partition does not lock the other partitions. It takes ACCESS EXCLUSIVE on the
+    /// table itself, because it changes what readers of the table see.
     fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
         for (oid, mode) in self.modes.clone() {
             let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };
@@ -225,7 +232,9 @@ pub fn weaken_concurrent_detach(
     for (oid, mode) in &mut effects.locks.modes {
         *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
-    // A new foreign key into any ancestor must not rely on the detached rows.
+    // Keep the schema changes only for tables that still block writers. Record the partition and
+    // its ancestors as written, so that a concurrently added foreign key that references one of
+    // them conflicts instead of relying on the detached rows.
     effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         effects.locks.take(table, RowExclusive);
@@ -234,8 +243,9 @@ pub fn weaken_concurrent_detach(
     Some(partition)
 }
 
-/// The stored objects with these OIDs, their schemas (which stored expressions name), and the types
-/// that their types are built from.
+/// Expands `oids` to the stored objects that a statement depends on: the objects themselves, their
+/// schemas (because stored expressions contain schema names) and, for a type, the types that it is
+/// built from.
 pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
     let mut pending: Vec<Oid> = oids.into_iter().collect();
     let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());

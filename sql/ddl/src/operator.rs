@@ -306,7 +306,8 @@ fn find_or_create_shell(
     Ok(oid)
 }
 
-/// Sets the commutator or negator link of `other` to `to`, unless the link is already set.
+/// Sets the commutator or negator of the operator `other`, as selected by `link`, to the operator
+/// `to`. Does nothing if that field is already set.
 fn link_operator(
     ddl: &mut DdlContext<'_>,
     other: Oid,

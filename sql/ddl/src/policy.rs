@@ -74,7 +74,7 @@ fn row_security_of(scope: &Scope<'_>, table: Oid) -> SqlResult<RowSecurity> {
     if let Some(known) = scope.catalog().row_security(table) {
         return Ok((**known).clone());
     }
-    // The descriptor would be durable, but a temporary table is not.
+    // The row security descriptor would be stored durably, and so would outlive a temporary table.
     if scope.catalog().relation(table).is_some_and(|relation| relation.is_temporary()) {
         return Err(unsupported("row-level security is not supported on temporary tables"));
     }
@@ -122,7 +122,8 @@ fn bind_condition(
     Ok(condition_of(scope.catalog(), relation, text, &bound))
 }
 
-/// Nodes of cluster version 1 find a policy's dependencies in these lists.
+/// Builds a `Condition` with the lists of columns and routines that it uses. The lists are stored
+/// for nodes of cluster version 1, which cannot read dependencies from the bound tree.
 fn condition_of(
     catalog: &Catalog,
     relation: &Relation,

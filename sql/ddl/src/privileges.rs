@@ -108,7 +108,8 @@ pub(crate) fn can_create_in_database(scope: &Scope<'_>) -> bool {
     })
 }
 
-/// Requires USAGE on a schema that the statement itself names.
+/// Fails unless the current role has USAGE on `schema`. The check is skipped inside
+/// `Scope::with_stored_text`, so it applies only to schemas that the statement itself names.
 pub(crate) fn check_schema_usage(scope: &Scope<'_>, schema: Option<&str>) -> SqlResult<()> {
     let schema = schema.filter(|_| !scope.is_in_stored_text());
     catalog::privileges::check_schema_usage(scope.catalog(), scope.role(), schema)

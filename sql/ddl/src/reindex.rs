@@ -85,8 +85,8 @@ fn rebuild_tree(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlR
     Ok(())
 }
 
-/// Rebuilds one index of the table, or all. The entries get a new index id, so older snapshots keep
-/// the old ones.
+/// Rebuilds the index `only`, or all secondary indexes of the table if it is `None`. The new
+/// entries are stored under a new index id, so older snapshots can still read the old entries.
 fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlResult<()> {
     let mut table = (*lookup::relation_by_oid(ddl.catalog(), table)?).clone();
     if table.is_partitioned() {

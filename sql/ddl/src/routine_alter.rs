@@ -135,7 +135,8 @@ fn find_routine(
         None if *star => Some(Vec::new()),
         None => None,
     };
-    // Without argument modes, a procedure may also be named by the types of all its parameters.
+    // If no argument has an explicit mode, the type list may also match all parameters of a
+    // procedure, including its OUT parameters.
     let by_all = kind != ObjectType::Function
         && arguments.iter().flatten().all(|one| one.mode == ParameterMode::Default);
     let has_types = |known: &Routine, types: &[Oid]| {

@@ -79,8 +79,8 @@ fn check_plpgsql(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
         };
         let Err(failure) = syntax::parse(&format!("{before}{text}")) else { return Ok(()) };
         let mut wrong = error(failure.sqlstate, failure.message);
-        // A statement whose INTO clause was removed is not found in the body, so its error gets no
-        // position.
+        // Locate the error by searching the body for the statement's text. If the statement's INTO
+        // clause was removed, the search fails and the error gets no position.
         let within = (failure.position as usize).saturating_sub(1 + before.len());
         let within = text.char_indices().nth(within).map_or(text.len(), |(offset, _)| offset);
         wrong.fields_mut().location =

@@ -40,7 +40,8 @@ pub(crate) fn apply_setting(
                     SetItem::String(text) | SetItem::Word(text) | SetItem::Number(text) => text,
                     SetItem::Interval { text, .. } => text,
                 })
-                // Unlike in SET, one string may hold the whole list.
+                // Unlike in a plain SET, one string may hold the whole comma-separated search path,
+                // so a string with commas or quotes is stored unchanged.
                 .map(|text| {
                     if is_path && !text.contains([',', '"']) {
                         catalog::quote_identifier(text)

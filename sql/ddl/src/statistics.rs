@@ -380,7 +380,8 @@ fn plain_column(expression: &Expr) -> Option<&String> {
     reference.fields.last()
 }
 
-/// The expression's part of a generated statistics name.
+/// The word that `expression` contributes to a generated statistics name: the column name for a
+/// column reference, otherwise `expr`.
 fn column_name(expression: &Expr) -> String {
     match expression {
         Expr::ColumnRef(reference) => reference.fields.last().cloned().unwrap_or_default(),

@@ -222,7 +222,8 @@ fn create_text_search(
         definition,
         comment: None,
     };
-    // Migration scripts catch this SQLSTATE, because the statement has no IF NOT EXISTS.
+    // Report a duplicate name as `unique_violation`, as PostgreSQL does. Migration scripts catch
+    // that SQLSTATE, because the statement has no IF NOT EXISTS.
     put_object(ddl, object, sqlstate::UNIQUE_VIOLATION)
 }
 

@@ -452,8 +452,9 @@ fn rename_trigger_tree(
     Ok(())
 }
 
-/// Enables or disables the foreign keys of a table and its partitions. PostgreSQL enforces them
-/// with triggers that only a superuser can disable, so for other roles they stay enabled.
+/// Enables or disables the foreign keys of a table and its partitions. PostgreSQL enforces foreign
+/// keys with triggers that only a superuser can disable, so a request to disable them by any other
+/// role has no effect.
 fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
     table: &Relation,

@@ -1,5 +1,5 @@
-//! Finds the stored definitions that reference an object, and the other users of functions,
-//! operators and types.
+//! Finds what depends on an object: the stored definitions that reference it and, for a function,
+//! operator or type, the triggers, routines, operators and casts that use it.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::dependents::Object;
 use crate::descriptors::constraint_index;
 use crate::stored;
 
-/// For each referenced object, its users and whether each is dropped with it automatically.
+/// Maps each referenced object to the objects whose stored definitions reference it. The flag is
+/// true if the dependent object is dropped automatically, without CASCADE.
 pub(crate) type UsageIndex = BTreeMap<Reference, Vec<(Object, bool)>>;
 
 fn needing_cascade(objects: Vec<Object>) -> Vec<(Object, bool)> {
@@ -53,7 +54,8 @@ fn build_usage_index(context: Context<'_>) -> UsageIndex {
         let own = table.map_or(stored.descriptor, |table| table.oid);
         for reference in tree.iter().flat_map(|tree| tree.dependencies(context.catalog, table)) {
             let is_own_column = matches!(reference, Reference::Column(table, _) if table == own);
-            // `inheritance` handles the columns of a partition key.
+            // Skip a relation's references to itself, and the columns of its partition key, which
+            // the `inheritance` module protects.
             if reference != Reference::Relation(own)
                 && !(is_own_column && stored.site == Site::PartitionKey)
             {
@@ -77,7 +79,8 @@ pub(crate) fn users_of(scope: &Scope<'_>, reference: Reference) -> Vec<(Object, 
     uses.get(&reference).cloned().unwrap_or_default()
 }
 
-/// The objects whose stored definitions use this one.
+/// The objects whose stored definitions reference `object`. The flag is true for those that are
+/// dropped with it automatically.
 pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Object, bool)> {
     users_of(
         scope,

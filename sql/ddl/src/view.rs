@@ -323,7 +323,7 @@ pub(crate) fn create_table_as(ddl: &mut DdlContext<'_>, create: &CreateTableAs) 
     Ok(())
 }
 
-/// SELECT INTO: the query without its target, as CREATE TABLE AS.
+/// Runs SELECT INTO by converting it to the equivalent CREATE TABLE AS.
 pub(crate) fn select_into(ddl: &mut DdlContext<'_>, query: &Query) -> SqlResult<()> {
     let mut query = query.clone();
     let QueryBody::Select(select) = &mut query.body else {

@@ -51,7 +51,8 @@ fn literal_end(text: &str, mut position: usize) -> Option<usize> {
         position += match text.as_bytes().get(position..)? {
             [b'\\', ..] | [b'\'', b'\'', ..] => 2,
             [b'\'', after @ ..] => {
-                // A literal continues with the next one if a line break is between them.
+                // Two literals that are separated only by white space with a line break form one
+                // literal.
                 let gap = after.len() - after.trim_ascii_start().len();
                 if !after[..gap].contains(&b'\n') || after.get(gap) != Some(&b'\'') {
                     return Some(position + 1);
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ordinary_literals_with_a_backslash_change() {
+    fn to_escape_strings_rewrites_only_plain_literals_with_backslashes() {
         assert_eq!(to_escape_strings(r"text'a\'; --',N'\é'"), r"text E'a\'; --', E'\é'");
         assert_eq!(to_escape_strings("'a'\n'\\t'"), " E'a'\n'\\t'");
         for same in

@@ -148,7 +148,7 @@ fn long_flat_texts_parse_clone_and_drop_on_a_small_stack() {
 }
 
 #[test]
-fn texts_are_split_at_semicolons() {
+fn parser_splits_statements_at_semicolons() {
     let parsed = parse(";; select 1 ; -- end\n select 'a;b';").expect("two");
     assert_eq!(parsed.len(), 2);
     assert_eq!(parsed[0].text_range, 3..11);

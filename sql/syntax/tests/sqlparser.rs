@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 
-/// PostgreSQL's recorded answers list the corpus with its templates expanded.
+/// The directory of PostgreSQL's recorded answers. The test reads the statements from these files,
+/// because they contain the corpus with its templates already expanded.
 const ANSWERS: &str = "../../tests/differential/answers";
-/// sqlparser does not grow the stack.
+/// The stack size of the parsing thread. It is large because sqlparser recurses without growing the
+/// stack.
 const STACK_BYTES: usize = 256 << 20;
 
 fn entries(folder: &Path) -> Vec<PathBuf> {

@@ -20,7 +20,8 @@ use crate::tpcc::{DISTRICTS, TABLES, Tpcc};
 const LOADERS: usize = 4;
 /// The number of item or stock rows in a [`Unit`].
 const ROWS_PER_UNIT: i32 = 5_000;
-/// The size of one COPY, which is one transaction, well below the size limit.
+/// The maximum size of one COPY. Each COPY is one transaction, so this is well below the server's
+/// transaction size limit.
 const COPY_BYTES: usize = 1024 * 1024;
 const COPY_CHUNK_BYTES: usize = 64 * 1024;
 
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn units_cover_every_row_once() {
+    fn load_units_cover_every_row_once() {
         let tpcc = Tpcc { warehouses: 2, items: 12_345, customers: 30 };
         let units = Unit::all(tpcc);
         let stock_of = |wanted: i32| {

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn every_table_gets_its_rows_and_columns() {
+    fn population_has_expected_row_and_column_counts() {
         let random = &mut StdRng::seed_from_u64(5);
         assert_eq!(counts(&items(random, 1, 7)), [("tpcc_item", 7, 5)]);
         assert_eq!(counts(&stock(random, 1, 11, 20)), [("tpcc_stock", 10, 17)]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_makes_the_same_rows() {
+    fn population_is_deterministic_for_a_seed() {
         let make = || customers(SMALL, &mut StdRng::seed_from_u64(9), 1, 1).remove(0).text;
         assert_eq!(make(), make());
     }

@@ -39,7 +39,7 @@ pub(crate) fn item(random: &mut impl Rng, items: i32) -> i32 {
     non_uniform(random, 8_191, (1, items), ITEM)
 }
 
-/// The number of a last name, among those that the customers of a district have.
+/// Picks a random last name that exists in every district, as a number for `last_name`.
 pub(crate) fn last_name_number(random: &mut impl Rng, customers: i32, constant: i32) -> i32 {
     non_uniform(random, 255, (0, customers.min(1_000) - 1), constant)
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_made_of_syllables() {
+    fn last_name_is_built_from_syllables() {
         assert_eq!(last_name(0), "BARBARBAR");
         assert_eq!(last_name(371), "PRICALLYOUGHT");
         assert_eq!(last_name(999), "EINGEINGEING");

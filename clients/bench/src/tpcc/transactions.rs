@@ -133,7 +133,7 @@ enum Text {
     CreditCustomer,
     DistrictNext,
     LowStock,
-    /// The first of ten statements, one per district.
+    /// The first of ten consecutive stock statements, one for each district.
     TakeStock,
 }
 
@@ -345,8 +345,8 @@ impl Terminal<'_> {
             let Some(order) = oldest.first() else { continue };
             let order: i32 = order.try_get(0)?;
             if self.change(Text::DeleteOpen, &[&w, &d, &order]).await? == 0 {
-                // A concurrent transaction delivered the order, which is visible under READ
-                // COMMITTED.
+                // A concurrent transaction has already delivered the order. This can happen under
+                // READ COMMITTED.
                 continue;
             }
             let carried = self.row(Text::Carry, &[&w, &d, &order, &delivery.carrier]).await?;
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn prices_are_read_exactly() {
+    fn cents_of_parses_prices_exactly() {
         assert_eq!((cents_of("1.00"), cents_of("99.95"), cents_of("0.05")), (100, 9_995, 5));
     }
 }

@@ -20,7 +20,8 @@ from ._node import Node, NodeOptions
 from ._routing import Access, Health, Report, Routing, Startup
 
 _TICK = 0.1
-# The shortest pause between two probes, when failures of pooled connections ask for them.
+# The minimum pause between two probes. It applies even when a failed pooled connection requests an
+# immediate probe.
 _MINIMUM_PAUSE = 0.05
 
 
@@ -28,7 +29,8 @@ _MINIMUM_PAUSE = 0.05
 class _Monitor:
     node: Node
     probe_now: threading.Event = field(default_factory=threading.Event)
-    # How long the current probe has been unanswered. None between probes and once it is silent.
+    # How long the current probe has been unanswered. None between probes, and once the node has
+    # been marked as silent.
     waited: float | None = None
 
 
@@ -137,7 +139,8 @@ class Cluster:
         last = time.monotonic()
         while not self._closed.wait(_TICK):
             now = time.monotonic()
-            # A pause of this process counts only in part, since the answers may be waiting.
+            # Cap the elapsed time, so that a stall of this process does not mark healthy nodes as
+            # silent while their answers wait to be read.
             elapsed, last = min(now - last, self._options.silence_timeout / 4), now
             with self._changed:
                 for address, monitor in list(self._monitors.items()):

@@ -25,7 +25,7 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "Address | None":
-        """Return None also for an address such as 0.0.0.0:5432, which names no host."""
+        """Parse host:port. Return None if it is malformed or a wildcard such as 0.0.0.0:5432."""
         host, _, port = text.rpartition(":")
         host = host.strip("[]")
         return (

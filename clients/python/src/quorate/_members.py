@@ -1,15 +1,15 @@
 """Which clusters belong to the global database, and the highest epoch among them.
 
-A cluster that the primary has listed and lists no more was removed. It may not know that, so
-nothing that it says counts, not even a higher epoch.
+A cluster that disappears from the primary's list has been removed. It may be unaware of its
+removal, so its reports are ignored, even if they have a higher epoch.
 """
 
 
 class Members:
     def __init__(self) -> None:
-        # The highest that each cluster has reported.
+        # The highest epoch that each cluster has reported.
         self._epochs: dict[str, int] = {}
-        # What each cluster last listed as the primary.
+        # The clusters that each cluster listed when it last reported as the primary.
         self._listed: dict[str, frozenset[str]] = {}
         self._removed: set[str] = set()
 
@@ -23,7 +23,7 @@ class Members:
     def observe(
         self, cluster: str, epoch: int, listed: frozenset[str], *, is_ready_primary: bool
     ) -> None:
-        """Take the report of a node of `cluster`. A node that is not ready may have an old list."""
+        """Record a report from a node of `cluster`. An unready node's cluster list may be stale."""
         before = self.epoch
         if self.is_removed(cluster):
             return
@@ -38,6 +38,7 @@ class Members:
 
     def note_independent(self, cluster: str, global_id: str) -> None:
         """Forget the epoch of a cluster that has answered with another global id."""
-        # A node that has not learned the global id yet gives its cluster's id instead.
+        # A node that has not learned the global id yet reports its cluster's id in its place. That
+        # does not mean that the cluster has left.
         if global_id != cluster:
             self._epochs.pop(cluster, None)

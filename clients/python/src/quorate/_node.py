@@ -83,7 +83,8 @@ class Node:
 
     @contextmanager
     def _interruptible(self, connection: Connection) -> Iterator[None]:
-        # A duplicate, because libpq may close its descriptor and the number be used again.
+        # Duplicate the socket, because libpq may close its file descriptor and the OS may then
+        # reuse the number.
         with socket.socket(fileno=socket.dup(connection.fileno())) as duplicate:
             with self._lock:
                 self._sockets.add(duplicate)
@@ -102,7 +103,8 @@ class Node:
         with self._lock:
             pool, self._pool, self._is_open = self._pool, None, False
         if pool is not None:
-            # It fails its waiters only after its workers, which may be stuck in a login, end.
+            # Close the pool in a background thread: `pool.close` first waits for its worker
+            # threads, which may be stuck in a login, and only then fails its waiters.
             threading.Thread(target=pool.close, args=(_WORKER_TIMEOUT,), daemon=True).start()
 
     def interrupt(self) -> None:
@@ -121,7 +123,8 @@ class Node:
             self._probe_connection = connection
         with self._interruptible(connection):
             if is_new:
-                # A node that waits for a quorum then answers with an error, and is not silent.
+                # With this statement timeout, a node that is waiting for a quorum answers the probe
+                # with an error before the silence timeout, and so does not count as silent.
                 limit = min(max(int(self._options.silence_timeout * 500), 1), 60_000)
                 connection.execute(f"SET statement_timeout = {limit}".encode())
             sent = time.monotonic()

@@ -35,7 +35,8 @@ from ._routing import Access, Routing
 
 T = TypeVar("T")
 
-# Both also fail if the body has swallowed an error, where COMMIT would roll back silently.
+# The statement that runs just before COMMIT. It fails if the body has ignored an error; COMMIT
+# alone would then roll back without reporting a failure.
 _BEFORE_COMMIT = {
     Access.WRITE: "SELECT pg_current_xact_id()::text, "
     "set_config('idle_in_transaction_session_timeout', '5s', true)",
@@ -44,7 +45,8 @@ _BEFORE_COMMIT = {
 _FIRST_BACKOFF = 0.002
 _MAXIMUM_BACKOFF = 0.25
 _STATUS_PAUSE = 0.1
-# Each follows a probe that found the node writable. More mean that the role or body is read-only.
+# The limit on read-only errors (25006) for one transaction. Each attempt goes to a node that was
+# writable when probed, so repeated errors mean that the role or the body is read-only.
 _MAXIMUM_READ_ONLY_ERRORS = 4
 _READ_ONLY_PAUSE = 0.1
 # psycopg_pool reports no connection errors, so a long wait is interrupted to try another node.
@@ -53,7 +55,7 @@ _LONGEST_WAIT_ON_ONE_NODE = 5.0
 
 class _Retry(Enum):
     CONFLICT = auto()
-    # The cluster may have stopped being primary.
+    # The node rejected a write as read-only; its cluster may no longer be the primary.
     READ_ONLY = auto()
     NODE_FAILURE = auto()
 
@@ -96,8 +98,8 @@ class Pool:
         max_lag: Standbys that are further behind serve no reads.
         discovery: Whether nodes other than the seeds are used.
         max_size: The number of pooled connections per node.
-        timeout: Limits the wait for a connection, the retries of a transaction, and the
-            resolution of a lost COMMIT, each. It does not limit statements.
+        timeout: Applies separately to waiting for a connection, to retrying a transaction, and to
+            finding the outcome of a lost COMMIT. It does not limit statements.
         probe_interval: The pause between two probes of a node.
         silence_timeout: A node that leaves a probe unanswered this long loses its connections.
         configure: Called with each new pooled connection, for example to set its row factory.
@@ -267,7 +269,8 @@ class Pool:
                     # psycopg's transaction block skips COMMIT silently on a broken connection.
                     raise psycopg.OperationalError("the connection is lost")
                 if prepared is None:
-                    # psycopg's transaction block has swallowed it, but there is no result.
+                    # The body raised Rollback, which psycopg's transaction block swallows. Raise it
+                    # again, because there is no result to return.
                     raise psycopg.Rollback
                 return prepared
             except psycopg.Error as caught:

@@ -15,7 +15,8 @@ from ._members import Members
 
 # Addresses within this many seconds of the shortest round trip count as equally near.
 LATENCY_WINDOW = 0.015
-# An address's round trip is the shortest of this many, since load only ever adds to it.
+# The number of recent round-trip times kept per address. Routing uses their minimum, because load
+# can only lengthen a round trip.
 ROUND_TRIP_SAMPLES = 16
 MAXIMUM_ADDRESSES = 1024
 
@@ -154,7 +155,7 @@ class Routing:
     def _usable(self) -> dict[Address, Report]:
         """Return at most one writable and one read-only address of each node.
 
-        An advertised address beats a seed, which may be a load balancer.
+        An advertised address is preferred to a seed address, which may be a load balancer.
         """
         best: dict[tuple[str, int, bool], tuple[Address, Report]] = {}
         epoch = self._members.epoch
@@ -170,7 +171,7 @@ class Routing:
         if self._members.is_removed(report.cluster_id):
             return False
         if report.role == "standby":
-            # A standby without a lag has diverged from the primary's history.
+            # A standby reports no lag value if it has diverged from the primary's history.
             lag = report.lag_seconds
             return lag is not None and (self._max_lag is None or lag <= self._max_lag)
         return report.role in ("primary", "switching")

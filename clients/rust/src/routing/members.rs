@@ -51,9 +51,11 @@ impl Members {
         }
     }
 
-    /// Forgets the epoch of a cluster that has reported another global id.
+    /// Forgets the epoch of `cluster`, which has reported that it belongs to another global
+    /// database, `global_id`.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
-        // A node that has not learned the global id yet gives its cluster's id instead.
+        // A node that has not learned the global id yet reports its cluster's id in its place. That
+        // does not mean that the cluster has left.
         if global_id != cluster {
             self.epochs.remove(cluster);
         }

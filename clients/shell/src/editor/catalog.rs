@@ -15,7 +15,7 @@ use crate::connection::ConnectOptions;
 use crate::session::ShellSession;
 use crate::splitter::leading_words;
 
-/// The editor is blocked for this long at most.
+/// The time limit for one lookup, during which the editor is blocked.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bounds how long the DDL of other sessions goes unnoticed.
 const MAXIMUM_AGE: Duration = Duration::from_secs(60);
@@ -115,7 +115,8 @@ impl ServerCatalog {
         let mut names = Vec::new();
         loop {
             match session.receive().await.ok()? {
-                // Only the last result counts.
+                // The request may hold several statements. Keep only the rows of the last result
+                // set.
                 Message::RowDescription(_) => names.clear(),
                 Message::DataRow(row) => names.extend(row.to_strings().into_iter().flatten()),
                 Message::Error(_) => return None,

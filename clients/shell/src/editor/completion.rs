@@ -12,7 +12,8 @@ const STATEMENT_KEYWORDS: &str = "alter analyze begin call close comment commit 
     deallocate declare delete discard do drop execute explain fetch grant insert listen lock merge \
     notify prepare refresh reindex release reset revoke rollback savepoint select set show table \
     truncate unlisten update vacuum values with";
-/// Columns are offered from this many references, since each may need a lookup.
+/// The maximum number of table references whose columns are offered. Each reference may need a
+/// lookup on the server.
 const MAXIMUM_REFERENCES: usize = 16;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +46,8 @@ pub(super) fn complete<C: Catalog>(
     if command.starts_with('\\') {
         collector.add_for_command(before[..start].trim());
     } else {
-        // A placeholder stands for the word, which may be empty, a keyword or an open quote.
+        // Replace the word at the cursor with `_`, so that it is tokenized as an identifier even if
+        // it is empty, a keyword or an unclosed quote.
         let text = format!("{}_{}", &before[..start], after.trim_start_matches(is_word_part));
         let lexemes = tokenize(&text).lexemes;
         let statements = lexemes.split(|lexeme| lexeme.token == Token::SemiColon);
@@ -56,7 +58,8 @@ pub(super) fn complete<C: Catalog>(
             }
         }
     }
-    // reedline finds the common prefix correctly only if a prefix precedes its extensions.
+    // Sort, because reedline computes the common prefix correctly only if each candidate comes
+    // before the longer candidates that start with it.
     let mut candidates = collector.candidates;
     candidates.sort();
     candidates.dedup_by(|next, kept| next.text == kept.text);
@@ -234,7 +237,8 @@ struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// A subquery cannot refer to its own output.
+    /// The table references in scope, except a subquery that contains the cursor: a subquery cannot
+    /// refer to its own output.
     fn references(&self) -> impl Iterator<Item = &Reference> {
         self.outline.in_scope(self.cursor).filter(|reference| {
             !matches!(&reference.source, Source::Subquery(tokens) if tokens.contains(&self.cursor))
@@ -254,7 +258,8 @@ impl Scope<'_> {
             Source::Subquery(tokens) => output_columns(&self.statement[tokens.clone()]),
             Source::Function => Vec::new(),
         };
-        // Column aliases replace the first names.
+        // The aliases in `AS t (a, b)` rename the leading columns; the later columns keep their
+        // names.
         let aliases = &reference.column_aliases;
         aliases.iter().cloned().chain(own.into_iter().skip(aliases.len())).collect()
     }

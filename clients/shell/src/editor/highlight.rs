@@ -89,7 +89,8 @@ fn is_keyword(lexemes: &[Lexeme], expected: Expected) -> bool {
         || !is_qualifier && (expected != Expected::Expression || is_phrase)
 }
 
-/// The class of the text that the tokenizer rejected, if it is an open string or comment.
+/// Classifies `rest`, the text that the tokenizer rejected. Returns `None` unless it is an
+/// unterminated string or comment.
 fn unterminated(rest: &str) -> Option<Class> {
     let after_prefix =
         rest.trim_start_matches(['b', 'B', 'e', 'E', 'n', 'N', 'u', 'U', 'x', 'X', '&']);

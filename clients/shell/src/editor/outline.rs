@@ -89,7 +89,8 @@ impl Outline {
     }
 }
 
-/// For each opening parenthesis, the index of the closing one, or else the number of tokens.
+/// Maps the index of each opening parenthesis to the index of its closing parenthesis. An unclosed
+/// parenthesis maps to `lexemes.len()`.
 fn closing_parentheses(lexemes: &[Lexeme]) -> Vec<usize> {
     let (mut closers, mut open) = (vec![lexemes.len(); lexemes.len()], Vec::new());
     for (index, lexeme) in lexemes.iter().enumerate() {
@@ -187,7 +188,8 @@ impl Scan<'_> {
         }
         let verb = self.level.verb;
         let starts_from = match word {
-            // Not in `extract(year FROM x)` or `IS DISTINCT FROM`.
+            // The FROM in `extract(year FROM x)` or `IS DISTINCT FROM` does not start a FROM
+            // clause.
             "from" => matches!(verb, "select" | "update" | "delete") && previous_word != "distinct",
             "join" => true,
             "using" => matches!(verb, "delete" | "merge"),
@@ -257,7 +259,8 @@ impl Scan<'_> {
         let Ok(name) = parser.parse_object_name(true) else { return };
         let end = (index + parser.index()).min(self.lexemes.len());
         let has_arguments = self.lexemes.get(end).is_some_and(|next| next.token == Token::LParen);
-        // Outside FROM, the parentheses hold a column list.
+        // In FROM, `name(…)` is a function call. Elsewhere, as in `INSERT INTO t (a)`, the
+        // parentheses hold a column list.
         if has_arguments && self.level.is_in_from {
             return self.add_reference(Source::Function, Vec::new(), self.closers[end] + 1);
         }
@@ -287,7 +290,8 @@ impl Scan<'_> {
         let name = rest.get(usize::from(alias.explicit))?;
         let allows_bare_alias =
             self.level.is_in_from || matches!(self.level.verb, "update" | "merge");
-        // `AS OF SYSTEM TIME` is not an alias, and sqlparser reserves fewer words than PostgreSQL.
+        // Reject two false aliases that sqlparser accepts: a word that PostgreSQL reserves, and the
+        // `OF` of `AS OF SYSTEM TIME`.
         let is_alias = name.name().is_some() && name.word() != "of";
         (is_alias && (alias.explicit || allows_bare_alias)).then_some(alias)
     }

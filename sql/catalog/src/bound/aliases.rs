@@ -12,15 +12,18 @@ use crate::{AttributeNumber, Catalog};
 
 const MAXIMUM_NAME_BYTES: usize = 63;
 
-/// The columns that a FROM item has now, with their numbers. One that a join or function gained after binding has number 0.
+/// The current columns of a FROM item, as (number, name). A column that a join or a function result
+/// gained after the tree was bound has number 0.
 type Columns = Vec<(AttributeNumber, String)>;
 
 pub(super) struct Aliases<'a> {
     tree: &'a Tree,
     catalog: &'a Catalog,
-    /// The names are for the binder. Otherwise they are for display, and follow PostgreSQL's output.
+    /// True if the names go into a lowered tree that the binder will read. False if they are only
+    /// displayed; they then follow PostgreSQL's output.
     is_executable: bool,
-    /// Computed USING columns are qualified with a USING alias, so that no other column has to change its name.
+    /// Whether a USING column that is a cast or a COALESCE is qualified through `USING (…) AS
+    /// alias`. Other columns with the same name then need not be renamed.
     aliases_using: bool,
     using_aliases: HashMap<usize, String>,
     ranges: HashMap<usize, String>,
@@ -32,7 +35,8 @@ pub(super) struct Aliases<'a> {
     bare_names: Vec<String>,
 }
 
-/// The number of names that were in scope before a query.
+/// The lengths of `visible_ranges` and `bare_names` before a query was entered, for restoring them
+/// afterwards.
 pub(super) struct Scope {
     visible_ranges: usize,
     bare_names: usize,
@@ -52,7 +56,7 @@ fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
 }
 
 impl<'a> Aliases<'a> {
-    /// Without `naming`, the names are for display.
+    /// Pass `naming` to choose names for a lowered tree, or `None` to choose names for display.
     pub fn new(tree: &'a Tree, catalog: &'a Catalog, naming: Option<Naming>) -> Aliases<'a> {
         Aliases {
             tree,
@@ -107,7 +111,8 @@ impl<'a> Aliases<'a> {
         let mut has_bare_names = false;
         for item in select.items() {
             let range = self.tree.ranges.get(item.range)?;
-            // A subquery is printed twice if it is also a sort key.
+            // Clear the names from an earlier visit: a subquery is printed twice if it is also a
+            // sort key.
             for column in &range.columns {
                 self.columns.remove(&(item.range, column.number));
             }
@@ -125,7 +130,8 @@ impl<'a> Aliases<'a> {
                 }
                 (None, _) => &self.catalog.relation(range.relation)?.name,
             };
-            // A lowered tree refers to a whole row by its bare name, which a column would capture.
+            // A lowered tree refers to a whole row by the FROM item's unqualified name. That name
+            // must differ from all column names, or the binder would resolve it to the column.
             let is_bare = self.is_executable && range.reads_whole_row;
             let name = unique(name, |name| {
                 self.visible_ranges.contains(name) || is_bare && self.is_column_name(name)
@@ -133,7 +139,8 @@ impl<'a> Aliases<'a> {
             self.reserve(&name);
             self.ranges.insert(item.range, name);
         }
-        // PostgreSQL's output ignores the bare names of enclosing queries.
+        // For display, avoid only this query's own unqualified names, as PostgreSQL does. For the
+        // binder, also avoid the names of the enclosing queries.
         let first_bare = if self.is_executable { 0 } else { scope.bare_names };
         for item in &select.from {
             self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;
@@ -195,7 +202,8 @@ impl<'a> Aliases<'a> {
     fn name_columns(&mut self, item: &FromItem, reserved: &[String]) -> Option<Columns> {
         limits::check();
         let range = self.tree.ranges.get(item.range)?;
-        // The common case, which planning pays for: the columns of a table keep their names.
+        // Fast path for the common case, in which a table's columns keep their names. It matters
+        // because this code runs during planning.
         if matches!(item.source, Source::Table { .. })
             && range.aliased_columns == 0
             && reserved.is_empty()
@@ -227,7 +235,8 @@ impl<'a> Aliases<'a> {
             Source::Table { .. } | Source::Join(_) => false,
         };
         if always_lists || named != natural {
-            // PostgreSQL omits the columns that a function's result type gained later.
+            // For display, omit the columns that a function's result type gained after binding, as
+            // PostgreSQL does.
             let omits_added =
                 !self.is_executable && matches!(item.source, Source::Functions { .. });
             let last =
@@ -244,7 +253,8 @@ impl<'a> Aliases<'a> {
         Some(named)
     }
 
-    /// The columns of a range that is not a relation. The composite result of a function has the type's current fields.
+    /// The columns of a FROM item that is not a relation. For a function that returns a composite
+    /// type, these are the type's current fields.
     fn derived_columns(&self, range: &Range) -> Option<Columns> {
         let call = |column: &RangeColumn| column.field.map(|(call, _)| call);
         let field = |column: &RangeColumn| self.tree.fields.get(column.field?.1);
@@ -280,7 +290,9 @@ impl<'a> Aliases<'a> {
         Some(columns)
     }
 
-    /// Columns that were bound choose their names before those added since.
+    /// Gives the columns in `natural` distinct names that avoid `reserved`. Columns that existed
+    /// when the tree was bound get their names first, so on a clash the column that was added later
+    /// is renamed.
     fn distinct_names(
         &self,
         index: usize,
@@ -304,7 +316,9 @@ impl<'a> Aliases<'a> {
             let alias = aliases.iter().find(|alias| alias.number == *number);
             let wanted = alias.map_or(&*name, |alias| &alias.name);
             *name = forced(*number).unwrap_or_else(|| unique(wanted, |name| taken.contains(name)));
-            // The field names of a whole row show in its JSON form, so duplicates stay if nothing refers to them.
+            // Renaming a column would change the output of a whole-row reference, as in
+            // `row_to_json(t)`. So a duplicate name is kept if the query reads no column by that
+            // name.
             let may_repeat = self.is_executable
                 && range.reads_whole_row
                 && !range.columns.iter().any(|column| column.is_read && column.name == *name);

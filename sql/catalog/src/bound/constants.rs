@@ -29,13 +29,14 @@ pub(super) fn object_without_session(ty: Oid, object: Oid) -> Option<String> {
     output(&NoSession::default(), ty, &Datum::Oid(object)).ok()
 }
 
-/// Assembles the text of a constant. Both callbacks get the type of a value inside it.
+/// Builds the text form of a stored constant. The first argument of each callback is the type of
+/// the value to format, which may be nested in the constant.
 pub(super) struct ConstantText<'a> {
     pub tree: &'a Tree,
     pub catalog: &'a Catalog,
-    /// Converts the canonical text of a value.
+    /// Converts the stored text of a scalar value to the text to output.
     pub scalar: &'a dyn Fn(Oid, &str) -> String,
-    /// Names the object of a `reg*` value.
+    /// Returns the name of the object that a `reg*` value refers to.
     pub object: &'a dyn Fn(Oid, Oid) -> Option<String>,
 }
 

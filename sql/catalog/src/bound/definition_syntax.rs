@@ -21,7 +21,8 @@ pub fn expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<
     lowered_or_parsed(catalog, text, lower, syntax::parse_expression)
 }
 
-/// A stored expression whose functions and operators the binder resolves again, for columns that may have other types.
+/// Like `expression`, but leaves functions and operators for the binder to resolve again. Use it
+/// when the columns that the expression reads may have other types now.
 pub fn portable_expression(catalog: &Catalog, text: &str) -> SqlResult<Expr> {
     let lower =
         |tree: &Tree| Lowering::new(tree, catalog, Owner::None, Naming::Portable).expression();
@@ -59,10 +60,12 @@ fn lowered_or_parsed<T>(
     }
 }
 
-/// Whether the composite types still have the fields that the tree names. After a rename that the tree has missed, lowering
-/// would take the field for a new one and make it NULL.
+/// Whether every composite-type field that the tree names still exists. If a field was renamed and
+/// the tree was not updated, lowering would treat the renamed field as newly added and give it the
+/// value NULL.
 fn has_current_fields(tree: &Tree, catalog: &Catalog) -> bool {
-    // Type 0 stands for the owning table, and the name of a dropped field is empty.
+    // Skip the columns of the owning table (`composite` is 0) and dropped fields (the name is
+    // empty).
     let fields = || tree.fields.iter().filter(|one| one.composite != 0 && !one.name.is_empty());
     let composites: BTreeSet<_> = fields().map(|field| field.composite).collect();
     composites.into_iter().all(|composite| {

@@ -7,13 +7,16 @@ use types::Oid;
 /// The version of the ICU data crates. A test compares it with `Cargo.lock`.
 pub(super) const ICU_VERSION: &str = "2.4";
 
-/// Kept only for indexes that depend on Unicode data or are suspect.
+/// What is known about how an index was built. Stored only for an index that depends on Unicode
+/// data or has a `suspicion`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexBuild {
     pub index: Oid,
-    /// The [`unicode_version`] of the binary that built it, if the entries depend on that.
+    /// The [`unicode_version`] of the binary that built the index; `None` if the entries do not
+    /// depend on Unicode data.
     pub unicode_version: Option<String>,
-    /// Why entries written before the index was bound may not match its definition.
+    /// The reason, if any, why entries that were written while the index's expressions were still
+    /// stored as SQL text may not match its definition.
     pub suspicion: Option<String>,
 }
 

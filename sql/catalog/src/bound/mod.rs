@@ -95,7 +95,8 @@ pub fn key_label(text: &str) -> String {
     }
 }
 
-/// Applies the new OIDs of a copied database to the trees in a descriptor. `catalog` holds the renumbered descriptors.
+/// Replaces the OIDs in a descriptor's stored trees according to `new`, when a database is copied.
+/// `catalog` must already hold the renumbered descriptors.
 pub fn renumber(
     descriptor: &mut Descriptor,
     new: &HashMap<Oid, Oid>,
@@ -157,7 +158,8 @@ impl Tree {
         self.fields.iter().filter(|field| field.composite == 0).map(|field| field.name.as_str())
     }
 
-    /// The objects that the tree depends on. Fields appear as columns of their table, or of their composite type under the type's OID.
+    /// The objects that the tree depends on. A field is returned as a `Reference::Column`, with the
+    /// OID of its table or, for a standalone composite type, the OID of the type.
     pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
         let resolve = |reference: &Reference| {
             let Reference::Field(field) = reference else { return Some(*reference) };

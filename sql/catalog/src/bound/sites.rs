@@ -20,7 +20,7 @@ pub enum Site {
     View,
     Policy(Oid),
     DomainDefault,
-    /// By its position among the domain's checks.
+    /// A domain's check constraint, identified by its position in the domain's list of checks.
     DomainCheck(usize),
     Statistics,
     Routine,
@@ -35,7 +35,7 @@ pub enum Usage {
     /// The USING clause of ALTER COLUMN TYPE.
     Transform(SqlType),
     Check,
-    /// With the type of VALUE.
+    /// A domain's check constraint. Holds the type of `VALUE`.
     DomainCheck(SqlType),
     IndexKey,
     IndexPredicate,

@@ -26,7 +26,7 @@ fn stored_definition_is_valid_sql() {
 }
 
 #[test]
-fn sql_around_stored_definition_is_unbound() {
+fn tree_decode_rejects_definition_followed_by_more_sql() {
     assert!(Tree::decode(&stored("a")).is_some());
     assert!(Tree::decode(&format!("{} || 'b'", stored("a"))).is_none());
 }

@@ -36,7 +36,7 @@ pub enum Root {
 pub enum Reference {
     Relation(Oid),
     Column(Oid, AttributeNumber),
-    /// An entry of [`Tree::fields`].
+    /// A column or a composite type's field, as an index into [`Tree::fields`].
     Field(usize),
     /// The owning table's row as a whole.
     WholeRow,
@@ -51,8 +51,9 @@ pub enum Reference {
     Object(Oid),
 }
 
-/// A field of a composite type, or with type 0 a column of the owning table. These go by name, because partitions and child
-/// tables share expressions but not column numbers.
+/// A field of the composite type `composite` or, if `composite` is 0, a column of the owning table.
+/// Fields are identified by name, because partitions and child tables share their parent's
+/// expressions but may number their columns differently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     pub composite: Oid,
@@ -73,7 +74,8 @@ impl Type {
 
 impl From<SqlType> for Type {
     fn from(ty: SqlType) -> Type {
-        // The modifier of an anonymous record identifies its shape within one process only.
+        // Drop the type modifier of an anonymous record. It identifies the record's shape only
+        // within one process, so it must not be stored.
         let is_record = matches!(ty.oid, types::oid::RECORD | types::oid::RECORD_ARRAY);
         Type { oid: ty.oid, modifier: if is_record { -1 } else { ty.modifier } }
     }
@@ -93,7 +95,7 @@ pub enum Value {
         dimensions: Vec<(i32, i32)>,
         elements: Vec<Value>,
     },
-    /// Values by their entry in [`Tree::fields`].
+    /// A composite value. Each member is paired with its field's index in [`Tree::fields`].
     Record(Vec<(usize, Value)>),
     /// Both bounds, and whether each is inclusive.
     Range(Box<[(Value, bool); 2]>),
@@ -143,14 +145,15 @@ pub enum Node {
         range: usize,
         ty: Oid,
     },
-    /// An entry of [`Tree::fields`], or the whole row.
+    /// A column of the owning table. `field` is an index into [`Tree::fields`], or `None` for the
+    /// whole row.
     OwnColumn {
         row: OwnRow,
         field: Option<usize>,
     },
     /// A 0-based position in the select list, as a sort or grouping key.
     Output(usize),
-    /// A column of the VALUES list that is being sorted.
+    /// An unqualified column name in the ORDER BY clause of a VALUES list.
     BareColumn(String),
     /// A 0-based function argument.
     Parameter(usize),
@@ -194,7 +197,8 @@ pub enum Node {
         ty: Type,
     },
     Row(Vec<Node>),
-    /// A row of a named type, with values by their entry in [`Tree::fields`].
+    /// A row constructor of a named composite type. Each value is paired with its field's index in
+    /// [`Tree::fields`].
     Composite {
         ty: Oid,
         fields: Vec<(usize, Node)>,
@@ -223,7 +227,8 @@ pub enum Node {
         collation: Collation,
     },
     Json(Box<Json>),
-    /// A value that its context converts, such as a default that is assigned to its column.
+    /// A value whose type differs from that of its target, such as a default for its column. The
+    /// cast is not stored; it is applied when the value is assigned.
     Assigned(Box<Node>),
 }
 
@@ -250,7 +255,8 @@ pub enum SubqueryKind {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Branch {
-    /// Compares the CASE operand with `condition`.
+    /// In `CASE operand WHEN …`, the operator that compares the operand with `condition`. `None` if
+    /// the CASE has no operand.
     pub equality: Option<Callee>,
     pub condition: Node,
     pub result: Node,
@@ -312,7 +318,8 @@ pub struct Window {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Frame {
     pub unit: String,
-    /// One or two bounds: an offset and the keywords after it.
+    /// The one or two frame bounds. Each is an optional offset and the keywords that follow it,
+    /// such as `PRECEDING`.
     pub bounds: Vec<(Option<Node>, String)>,
     pub exclusion: Option<String>,
 }
@@ -322,7 +329,7 @@ pub struct SortKey {
     pub key: Node,
     pub descending: bool,
     pub nulls_first: bool,
-    /// The operator of USING, unless it is `<` or `>`.
+    /// The operator in `ORDER BY x USING op`; `None` without USING, and for `<` and `>`.
     pub using: Option<String>,
 }
 
@@ -356,11 +363,13 @@ pub enum Body {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Modification {
     pub action: Action,
-    /// Its FROM list starts with the target table, and its targets are the RETURNING list.
+    /// The statement's tables and output, stored as a SELECT: the FROM list starts with the target
+    /// table, and the select list is the RETURNING list.
     pub scope: Select,
 }
 
-/// One column, or the several that a subquery fills.
+/// One item of a SET list: the target columns and their value. There are several columns for `SET
+/// (a, b) = (SELECT …)`.
 pub type Assignment = (Vec<AttributeNumber>, Node);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -413,7 +422,7 @@ pub struct Cycle {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lock {
     pub strength: String,
-    /// Empty: all of them.
+    /// The FROM items named after OF. If empty, the clause locks all FROM items.
     pub ranges: Vec<usize>,
     pub wait: Option<String>,
 }
@@ -454,15 +463,18 @@ pub struct Range {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RangeColumn {
-    /// The attribute number in [`Range::relation`]; otherwise the position, from 1.
+    /// The attribute number in [`Range::relation`]. If the FROM item is not a relation, the
+    /// column's 1-based position.
     pub number: AttributeNumber,
     pub name: String,
     pub is_read: bool,
-    /// For a field of a function's composite result: the position of the call, and the entry in [`Tree::fields`].
+    /// Set if the column is a field of a function's composite result. Holds the position of the
+    /// call within the FROM item, and the field's index in [`Tree::fields`].
     pub field: Option<(usize, usize)>,
 }
 
-/// The number of an ordinality column that follows a relation's columns.
+/// The column number of a WITH ORDINALITY column that comes after the columns of a relation's row
+/// type.
 pub const ORDINALITY: AttributeNumber = AttributeNumber::MAX;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -502,10 +514,13 @@ pub struct Join {
     pub keywords: String,
     pub sides: [FromItem; 2],
     pub on: Option<Node>,
-    /// For each column of the join, its number on each side or 0. USING columns come first and have both.
+    /// For each output column of the join, its column number on the left and on the right side, or
+    /// 0 for a side that does not supply it. USING columns come first and have a number on both
+    /// sides.
     pub inputs: Vec<[AttributeNumber; 2]>,
     pub using_alias: Option<String>,
-    /// A USING column is a cast or a COALESCE, so only its bare name can refer to it.
+    /// Whether any USING column is a cast or a COALESCE of the two sides. Such a column belongs to
+    /// neither side, so it cannot be qualified with a table name.
     pub computes_columns: bool,
 }
 
@@ -562,7 +577,7 @@ impl Query {
 }
 
 impl Select {
-    /// Its FROM items, each join after its sides.
+    /// All FROM items, including those nested in joins. Each join comes after its two sides.
     pub fn items(&self) -> Vec<&FromItem> {
         let mut pending: Vec<&FromItem> = self.from.iter().collect();
         let mut items = Vec::new();

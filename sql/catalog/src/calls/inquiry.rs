@@ -16,7 +16,8 @@ fn nullable_bool(answer: Option<bool>) -> Datum {
     answer.map_or(Datum::Null, Datum::Bool)
 }
 
-/// True if the static rows of a system catalog contain this OID, otherwise NULL.
+/// Returns true if the built-in rows of the system catalog `relation` include one with this OID,
+/// and NULL otherwise.
 fn has_static_row(relation: &str, object: Oid) -> Datum {
     let found = facts::rows(relation)
         .iter()
@@ -51,7 +52,7 @@ pub(super) fn call(
             catalog.relation(object).map(|relation| relation.kind == RelationKind::Table),
         ),
         "pg_relation_is_updatable" => match catalog.relation(object) {
-            // INSERT, UPDATE and DELETE.
+            // 28 is PostgreSQL's bit mask for a relation that supports INSERT, UPDATE and DELETE.
             Some(relation) if is_updatable(relation) => Datum::Int4(28),
             _ => Datum::Int4(0),
         },

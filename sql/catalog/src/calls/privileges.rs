@@ -57,8 +57,9 @@ fn role_by_name(scope: &Scope<'_>, name: &str) -> SqlResult<Oid> {
     })
 }
 
-/// The role to check and the position of the next argument. The role is the first argument if there
-/// are more than `others`, and otherwise the current role.
+/// Returns the role whose privileges to check, and the index of the first remaining argument.
+/// `others` is the number of arguments that the function takes apart from the optional leading
+/// role. If the call omits the role, the current role is used.
 fn role(scope: &Scope<'_>, arguments: &Arguments<'_>, others: usize) -> SqlResult<(Oid, usize)> {
     if arguments.len() <= others {
         return Ok((scope.context.current_role(), 0));

@@ -110,7 +110,8 @@ pub fn result(scope: &Scope<'_>, routine: &Routine) -> Option<String> {
 
 fn setting(name: &str, value: &str) -> String {
     let value = match LISTS.contains(&name) {
-        // A list is stored as written, with each name quoted where necessary.
+        // The stored value is a comma-separated list of names, some of them double-quoted. Print
+        // each name as a string literal.
         true => value
             .split(',')
             .map(|item| {

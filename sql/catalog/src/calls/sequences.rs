@@ -42,7 +42,8 @@ pub(super) fn call(
     let context = scope.context;
     let int8 = |value: i64| Datum::Int8(value);
     Some(match name {
-        // Only the default of an identity column has a second argument. It needs no privilege on the sequence.
+        // Only the generated default of an identity column calls `nextval` with a second argument.
+        // That call needs no privilege on the sequence.
         "nextval" if arguments.boolean(1) => context.next_value(arguments.oid(0)).map(int8),
         "nextval" => check_sequence(scope, arguments.oid(0), &['w', 'U'])
             .and_then(|()| context.next_value(arguments.oid(0)))

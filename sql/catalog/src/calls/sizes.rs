@@ -106,7 +106,8 @@ fn tablespace_size(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Op
     }
 }
 
-/// An unknown name is an error, and an unknown OID is NULL.
+/// The result for an object that does not exist: an error if the argument is a name, and NULL if it
+/// is an OID.
 fn missing(arguments: &Arguments<'_>, code: &'static str, kind: &str) -> SqlResult<Option<u64>> {
     match arguments.is_text(0) {
         true => {

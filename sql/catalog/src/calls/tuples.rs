@@ -44,7 +44,7 @@ fn measure(scope: &Scope<'_>, function: &str, oid: Oid) -> SqlResult<Measurement
     }
     let found = scope.context.measure(table.table_id, index.map(|index| index.number))?;
     Ok(match index.is_some_and(|index| !index.primary) {
-        // An index entry has its columns in its key.
+        // A secondary index stores its columns in the entry's key, so count the key bytes as data.
         true => {
             Measurement { key_bytes: 0, value_bytes: found.key_bytes + found.value_bytes, ..found }
         }

@@ -24,7 +24,7 @@ pub(super) fn data_type(scope: &Scope<'_>, type_oid: Oid) -> Datum {
     }
 }
 
-/// Whether the column's domain, or a base domain of that, is NOT NULL.
+/// Whether the column's type is a NOT NULL domain, or a domain that is based on one.
 fn requires_value(scope: &Scope<'_>, column: &Column) -> bool {
     let mut current = column.type_oid;
     while let Some(user_type) = scope.catalog.user_type(current) {
@@ -74,7 +74,7 @@ fn size_columns(scope: &Scope<'_>, type_oid: Oid, modifier: i32) -> Vec<(&'stati
         ]
     };
     let date_time = |precision| vec![("datetime_precision", int(precision))];
-    // A domain's own modifier is that of its base type.
+    // For a domain, use the base type and the modifier that the domain declares.
     let (base, modifier) = match scope.catalog.user_type(type_oid).map(|t| &t.kind) {
         Some(UserTypeKind::Domain { base, modifier, .. }) => (*base, *modifier),
         _ => (type_oid, modifier),
@@ -289,7 +289,8 @@ pub(super) fn element_types(builder: &mut Builder<'_>) {
     }
 }
 
-/// An array type belongs to the owner of its element type, and a row type to that of its relation.
+/// The owner of a type. An array type has the owner of its element type, and a row type has the
+/// owner of its relation.
 fn type_owner(scope: &Scope<'_>, type_oid: Oid) -> Oid {
     let catalog = scope.catalog;
     let owner = |one: Oid| {

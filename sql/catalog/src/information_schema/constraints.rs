@@ -13,8 +13,8 @@ use crate::scope::Scope;
 
 fn tables<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
-    // In the `constraint_*_usage` views these columns name the referenced table, so they cannot
-    // filter here.
+    // In the `constraint_*_usage` views, `table_name` and `table_schema` name the referenced table
+    // instead of the constraint's own table, so conditions on them cannot be applied here.
     let own = !scope.relation.name.starts_with("constraint_");
     scope
         .user_relations()

@@ -8,15 +8,16 @@ use crate::bound::{self, Reference, Site, Stored};
 use crate::facts::text;
 use crate::{Catalog, RelationKind, Routine, UserTypeKind, definitions, privileges};
 
-/// The schema and the name of an object. Each takes three columns, starting with the database.
+/// The schema and the name of an object. A name fills three columns of a view: database, schema and
+/// name.
 type Name = (Oid, String);
 
 fn specific_name(routine: &Routine) -> Name {
     (routine.schema, format!("{}_{}", routine.name, routine.oid))
 }
 
-/// The leading columns of a row: the object that has the definition. `None` if `view` does not list
-/// this kind of definition.
+/// The names that identify the object containing the definition `stored`; they form the leading
+/// columns of a row of `view`. Returns `None` if `view` does not list this kind of definition.
 fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>> {
     let table = stored.owner.relation();
     Some(match (view.split('_').next()?, stored.site) {

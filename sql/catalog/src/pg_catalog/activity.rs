@@ -322,7 +322,7 @@ pub struct RelationUse {
     pub inserted: i64,
     pub updated: i64,
     pub deleted: i64,
-    /// 0: never.
+    /// The time of the last scan; 0 if the relation was never scanned.
     last_scan: i64,
 }
 

@@ -225,7 +225,8 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
     ]
 }
 
-/// A sequence reads as one row of three columns.
+/// The relation's columns. For a sequence, these are `last_value`, `log_cnt` and `is_called`, as in
+/// PostgreSQL.
 fn sequence_or_own_columns(relation: &Relation) -> Vec<Column> {
     if relation.kind != RelationKind::Sequence || !relation.columns.is_empty() {
         return relation.columns.clone();
@@ -280,7 +281,8 @@ pub fn type_layout(catalog: &Catalog, type_oid: Oid) -> (i16, bool, char, char) 
     }
 }
 
-/// `typalign` of a type that has a four-byte header followed by values with this alignment.
+/// The `typalign` of a container type, such as an array or a range, whose elements have the
+/// alignment `of_values`. It is at least `i` (int), because of the four-byte header.
 pub fn double_or_int(of_values: char) -> char {
     if of_values == 'd' { 'd' } else { 'i' }
 }
@@ -496,7 +498,8 @@ pub fn default_operator_class(catalog: &Catalog, index: &Index, type_oid: Oid) -
     }
 }
 
-/// The type whose operator classes serve a base type that has none of its own.
+/// The type under which the operator classes for `base` are listed, such as `text` for `varchar` or
+/// `anyarray` for an array type.
 pub fn class_input_type(catalog: &Catalog, base: Oid) -> Oid {
     let facts = functions::TypeCatalog::facts(catalog, base);
     match base {

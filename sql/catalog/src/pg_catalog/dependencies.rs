@@ -270,7 +270,8 @@ fn index_of(constraint: &Constraint) -> Option<Oid> {
     }
 }
 
-/// Indexes that belong to no constraint.
+/// Adds the dependencies of the relation's indexes on their columns. Indexes that belong to a
+/// constraint are skipped.
 fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
     for index in &relation.indexes {
         if relation.constraints.iter().any(|known| index_of(known) == Some(index.oid)) {

@@ -16,7 +16,8 @@ fn extension_of(row: &Row, owner: fn(Oid) -> Option<&'static str>) -> Option<&'s
     if let Some(Datum::Oid(object)) = row.first() { owner(*object) } else { None }
 }
 
-/// Adapts the rows of a system catalog to the extensions that were created.
+/// Removes the rows of objects whose extension is not installed, and shows the types of installed
+/// extensions in the extension's schema and as its members.
 pub(super) fn adapt(catalog: &Catalog, relation: &str, rows: &mut Vec<Row>) {
     let created = |name: Option<&str>| {
         name.and_then(|name| catalog.extensions().find(|known| known.name == name))

@@ -23,9 +23,9 @@ use crate::scope::Scope;
 const IVFFLAT: Oid = 9_960;
 const HNSW: Oid = 9_961;
 
-/// The rows of a relation, without some that fail the query's equality conditions. A relation
-/// without a builder has only its static rows, if any: rules, publications and the like are not
-/// implemented.
+/// The rows of a `pg_catalog` relation. Rows that fail the query's equality conditions may be left
+/// out. Relations for unimplemented features, such as rules and publications, have only their
+/// static rows, if any.
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let mut rows = base_rows(scope)?;
     extensions::adapt(scope.catalog, &scope.relation.name, &mut rows);

@@ -250,7 +250,9 @@ fn condition(scope: &Scope<'_>, parent: &Relation, bound: &Bound) -> Vec<String>
         }
         Bound::Default => {
             let Some(members) = members(scope, parent) else { return Vec::new() };
-            // The NOT NULL tests appear once for all ranges, and all lists are merged into one.
+            // The default partition's constraint negates the bounds of all other partitions. As in
+            // PostgreSQL, the NOT NULL tests appear once for all ranges, and all lists are merged
+            // into one.
             let mut ranges = Vec::new();
             let mut listed = Vec::new();
             for (_, bound) in members.iter() {
@@ -289,8 +291,9 @@ fn not_null(keys: &[String]) -> Vec<String> {
     keys.iter().map(|key| format!("({key} IS NOT NULL)")).collect()
 }
 
-/// The conditions for a range: equalities for the leading columns that have one value in it, then
-/// both ends.
+/// The conditions that express a range bound. Leading key columns whose lower and upper values are
+/// equal become equalities. The other columns get one condition for the lower end and one for the
+/// upper end.
 fn range_terms(
     keys: &[String],
     from: &[End],

@@ -104,7 +104,7 @@ fn builtin(oid: Oid, schema: Oid, name: &str, definition: Definition) -> Arc<Tex
     })
 }
 
-/// A dictionary whose options all have one value.
+/// A dictionary definition in which each of `options` is set to `value`.
 fn dictionary(template: Oid, options: &[&str], value: &str) -> Definition {
     Definition::Dictionary {
         template,
@@ -251,7 +251,8 @@ pub(crate) fn rows(catalog: &Catalog, relation: &str) -> Vec<Row> {
             ("pg_ts_template", Definition::Template) if object.oid == UNACCENT_TEMPLATE => {
                 rows.push(row([0, 0]).collect())
             }
-            // The OIDs of a core template's two functions precede its own.
+            // The init and lexize functions of a built-in template have the two OIDs just below the
+            // template's OID.
             ("pg_ts_template", Definition::Template) => {
                 rows.push(row([object.oid - 2, object.oid - 1]).collect())
             }

@@ -25,7 +25,8 @@ use crate::snapshot::{Catalog, DescriptorChange};
 const ALL_ROLES: Oid = 0;
 
 impl Catalog {
-    /// As [`Catalog::with_changes`], for changes that only one session sees. [`Catalog::with_access_changes`] keeps them.
+    /// Like [`Catalog::with_changes`], for changes that only this session sees. A later
+    /// [`Catalog::with_access_changes`] preserves these changes.
     pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = self.with_changes(changes);
         catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
@@ -64,14 +65,16 @@ struct Merge<'c> {
     changes: Vec<DescriptorChange>,
 }
 
-/// Takes the committed value, unless the transaction has set its own.
+/// Three-way merge of one value: sets `own` to the newly committed value `now`, unless the
+/// transaction has changed it from `base`.
 fn follow<T: Clone + PartialEq>(own: &mut T, base: &T, now: &T) {
     if *own == *base {
         own.clone_from(now);
     }
 }
 
-/// Removes and adds the items that were removed and added between `base` and `now`.
+/// Three-way merge of a list: applies to `own` the additions and removals that lead from `base` to
+/// `now`.
 fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
     own.retain(|item| now.contains(item) || !base.contains(item));
     for item in now {
@@ -96,8 +99,9 @@ fn single_grants(grants: &[Grant]) -> Vec<Grant> {
     singles
 }
 
-/// The transaction's version of an object and the two committed ones, if it exists in all three and
-/// may have changed.
+/// Returns the `(own, base, now)` versions of an object for a three-way merge. Returns `None` if a
+/// version is missing, or if `base` and `now` are the same `Arc`, so that there is nothing to
+/// merge.
 fn versions<'c, T: Clone>(
     base: &'c Arc<T>,
     now: Option<&'c Arc<T>>,
@@ -172,7 +176,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Merges into `stored` the effective grants of the three versions, defaults included.
+    /// Three-way merge of an object's grants, with the result written to `stored`. The three lists
+    /// must be the effective grants, that is, the defaults if the object has no ACL.
     fn grants(&mut self, stored: &mut Option<Vec<Grant>>, [own, base, now]: [Vec<Grant>; 3]) {
         if base == now {
             return;

@@ -10,8 +10,9 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// An upper bound on the encoded size of all fields that were ever appended to a descriptor, when
-/// they have their defaults.
+/// The number of zero bytes that pad a descriptor from an older release before it is decoded. Must
+/// be at least the total encoded size of the default values of all fields ever appended to a
+/// descriptor.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {
@@ -47,7 +48,8 @@ impl Descriptor {
                 oid::to_stored(cast.source),
                 &oid::to_stored(cast.target).to_string(),
             )],
-            // A table has at most one such descriptor.
+            // The key holds only the table's OID, so that a table has at most one row security
+            // descriptor.
             Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
             Descriptor::Routine(routine) => {
                 let mut name = routine.name.clone();
@@ -83,7 +85,8 @@ impl Descriptor {
         extra.iter().all(|byte| *byte == 0).then_some(descriptor)
     }
 
-    /// The fields that this binary knows, and the bytes of those that a newer one has added.
+    /// Decodes the fields that this binary knows. Also returns any trailing bytes, which hold
+    /// fields that a newer binary has appended.
     pub(super) fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
         let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
         let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {

@@ -24,7 +24,8 @@ use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 pub(super) struct Gaps {
     newer: BTreeSet<Oid>,
     unreadable: BTreeSet<Oid>,
-    /// Name keys of unavailable objects, each with the unreadable object that is the cause.
+    /// Maps the name key of each unavailable object to the OID of the undecodable descriptor that
+    /// makes it unavailable.
     names: HashMap<Bytes, Oid>,
 }
 
@@ -85,8 +86,9 @@ impl Catalog {
                         descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // The row is an object of `postgres`, or a role or database. The name of a role
-                    // or database must stay reserved.
+                    // An undecodable row among the shared descriptors is either an object of the
+                    // database `postgres`, which does not matter here, or a role or database. In
+                    // the second case its name must stay reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {
@@ -113,8 +115,9 @@ impl Catalog {
         Ok((is_bootstrap || catalog.own_database().is_some()).then_some(catalog))
     }
 
-    /// As [`Catalog::load`], but decodes only what has changed. `before` are the descriptor rows that this catalog was loaded
-    /// from, and `after` the present ones, both in key order. `None` if the catalog must be loaded in full.
+    /// Like [`Catalog::load`], but decodes only the rows that have changed. `before` holds the
+    /// descriptor rows that this catalog was loaded from, and `after` holds the current rows, both
+    /// in key order. Returns `None` if the catalog must be loaded in full.
     pub fn refresh(
         &self,
         version: Timestamp,
@@ -160,7 +163,8 @@ impl Catalog {
         let mut dependents: HashMap<Oid, Vec<Oid>> = HashMap::new();
         for relation in self.relations() {
             let policies = gaps.names.get(&key_in(self.database, name_key(b'p', relation.oid, "")));
-            // Any unreadable object may be an inheritance child.
+            // An undecodable descriptor could be an inheritance child of any table that ever had
+            // children, so all such tables become unavailable.
             let child = gaps.unreadable.first().filter(|_| relation.inheritance.had_children);
             for needed in needs(relation).chain(policies.copied()).chain(child.copied()) {
                 dependents.entry(needed).or_default().push(relation.oid);
@@ -183,7 +187,8 @@ impl Catalog {
         &self.gaps.unreadable
     }
 
-    /// Fails unless every descriptor was read in full. Without that, rows that no relation names may still be in use.
+    /// Fails unless every descriptor was decoded in full. If one was not, stored rows that seem to
+    /// belong to no relation may still be in use.
     pub fn check_complete(&self) -> SqlResult<()> {
         let error =
             self.gaps.unreadable.first().map(|oid| unreadable("read the whole database", *oid));

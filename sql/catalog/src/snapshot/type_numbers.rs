@@ -5,11 +5,12 @@ use types::oid::STORED_AS;
 use crate::descriptor::Descriptor;
 use crate::renumber::renumbered;
 
-/// Exchanges the two numbers of each such type, which converts in either direction. `None` if `encoded`, the
-/// serialized descriptor, has none of them.
+/// Swaps the client-visible OID and the stored number of each type in `STORED_AS`. The same swap
+/// converts a descriptor in either direction. Returns `None` if the descriptor is shared, or if
+/// `encoded`, its serialized form, contains none of these numbers.
 pub(super) fn swapped(descriptor: &Descriptor, encoded: &[u8]) -> Option<Descriptor> {
     let swaps = || STORED_AS.into_iter().flat_map(|(oid, stored)| [(oid, stored), (stored, oid)]);
-    // Each of the numbers is a varint of two bytes.
+    // Cheap pre-check on the bytes: postcard encodes each of these numbers as a two-byte varint.
     let is_swapped = |pair: &[u8]| {
         pair[0] > 0x7F && swaps().any(|(oid, _)| pair == [oid as u8 | 0x80, (oid >> 7) as u8])
     };

@@ -69,8 +69,8 @@ impl EffectLog {
         });
     }
 
-    /// Orders the statement like a writer of the relation: against changes of its definition, but
-    /// not against other writers.
+    /// Makes the statement conflict as a writer of the relation does: with concurrent changes of
+    /// the relation's definition, but not with other writers.
     pub fn record_schema_use(&mut self, relation: Oid) {
         let table = TableId(relation);
         if self.schema_uses.iter().all(|earlier| earlier.table() != table) {
@@ -95,7 +95,8 @@ impl EffectLog {
             .retain(|work| !matches!(work, RowWork::BuildIndex { table, .. } if *table == oid));
     }
 
-    /// If a rewrite of the table is scheduled, the definition under which it reads the old rows.
+    /// The table's old definition, with which a scheduled rewrite will read the existing rows.
+    /// `None` if no rewrite of the table is scheduled.
     pub fn relation_before_rewrite(&self, oid: Oid) -> Option<&Relation> {
         self.work.iter().find_map(|work| match work {
             RowWork::Rewrite { old, table, .. } if *table == oid => Some(&**old),
@@ -130,7 +131,8 @@ impl EffectLog {
         }
     }
 
-    /// The statement's effects. Of the locks, only the order of the named tables is filled in.
+    /// Returns the statement's effects. In `locks`, only the `named` list is filled in; the caller
+    /// derives the lock modes and dependencies.
     pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> DdlEffects {
         let EffectLog { tag, notices, schema_uses, named_tables, mut work } = self;
         // A validation may read any index or partition that the statement fills, so validations run

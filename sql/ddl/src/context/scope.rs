@@ -59,7 +59,8 @@ impl<'a> Scope<'a> {
         self.catalog.changes()
     }
 
-    /// The usage index of the catalog. Calls `build` unless it is cached.
+    /// The index from each object to the stored definitions that reference it. Calls `build` to
+    /// compute it unless it is cached.
     pub fn usage_index(&self, build: impl FnOnce() -> UsageIndex) -> &UsageIndex {
         self.catalog.usage_index(build)
     }
@@ -84,8 +85,8 @@ impl<'a> Scope<'a> {
         self.environment.allocate_oid()
     }
 
-    /// Runs `analyze` on text from the catalog. Privileges on the schemas that such text names were
-    /// checked when it was stored.
+    /// Runs `analyze` with schema USAGE checks turned off. Use it for SQL text that comes from the
+    /// catalog, whose schemas were checked when the text was stored.
     pub fn with_stored_text<T>(&self, analyze: impl FnOnce() -> T) -> T {
         let before = self.in_stored_text.replace(true);
         let result = analyze();

@@ -29,7 +29,8 @@ impl UncommittedCatalog {
         &self.changes
     }
 
-    /// The usage index of the current catalog. Calls `build` unless it is cached.
+    /// The index from each object to the stored definitions that reference it, for the current
+    /// catalog. Calls `build` to compute it unless it is cached.
     pub fn usage_index(&self, build: impl FnOnce() -> UsageIndex) -> &UsageIndex {
         self.usage_index.get_or_init(build)
     }

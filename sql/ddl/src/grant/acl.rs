@@ -72,8 +72,8 @@ impl AclChange<'_> {
     }
 }
 
-/// Removes the privileges whose grantor could grant them `before`, but no longer can. Returns
-/// whether there were any.
+/// Removes from `list` each privilege whose grantor could grant it under the ACL `before` but no
+/// longer can, repeating until nothing changes. Returns whether anything was removed.
 fn remove_abandoned(
     list: &mut Vec<Grant>,
     before: &[Grant],
@@ -174,8 +174,8 @@ pub(crate) fn change_acl(
     if grant.is_grant {
         return Ok(letters.len());
     }
-    // The first release kept grants whose grantor had lost the option. Only the owner can still
-    // revoke them.
+    // ACLs written by the first release may contain grants whose grantor has since lost the grant
+    // option. That grantor cannot revoke them, so a REVOKE by the owner removes them.
     for entry in
         before.iter().filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
     {

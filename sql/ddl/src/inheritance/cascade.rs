@@ -27,7 +27,8 @@ fn inherited_copy(parent: &Relation, object: Object, child: &Relation) -> Option
     }
 }
 
-/// Each dependent comes with whether it is dropped without CASCADE.
+/// The objects that depend on `object` through inheritance or partitioning. Each is paired with a
+/// flag that is true if it is dropped automatically, without CASCADE.
 pub(crate) fn hierarchy_dependents(
     catalog: &Catalog,
     object: Object,
@@ -63,7 +64,8 @@ pub(crate) fn hierarchy_dependents(
     Ok(found)
 }
 
-/// The descendants' copies that would be left without any parent.
+/// The inherited copies of `object` in descendant tables that must be dropped with it, because no
+/// other parent supplies them.
 fn inherited_copies(catalog: &Catalog, object: Object) -> Vec<Object> {
     let mut losing: BTreeSet<Oid> = object.table().into_iter().collect();
     let (mut pending, mut found) = (vec![object], Vec::new());

@@ -11,8 +11,8 @@ use crate::table::columns::NewColumn;
 use crate::table::{self, MAXIMUM_COLUMNS};
 use crate::{display, partition, stored};
 
-/// The number that a column definition gets: that of an inherited column that it merges with, or
-/// the next one.
+/// The attribute number for a column definition named `name`. If the table inherits a column of
+/// that name, the two merge and its number is returned. Otherwise returns the next free number.
 pub(crate) fn column_number(table: &Relation, name: &str) -> SqlResult<AttributeNumber> {
     match table.column(name) {
         Some(column) if table.inheritance.columns.contains(&column.number) => Ok(column.number),
@@ -73,7 +73,8 @@ fn is_same_check(
     }
 }
 
-/// Fails unless `own` guarantees all that the parent's check of the same name does.
+/// Fails if the child's check `own` is weaker than the parent's check of the same name: it is NO
+/// INHERIT, or it is NOT VALID while the parent's check is validated.
 fn require_as_strong(own: &Constraint, of_parent: &Constraint, table: &str) -> SqlResult<()> {
     let weakness = if !own.is_inheritable_check() {
         "non-inherited"

@@ -86,7 +86,8 @@ pub(crate) fn require_no_cycle(
         return Err(error(sqlstate::DUPLICATE_TABLE, "circular inheritance not allowed")
             .detail(format!("\"{}\" is already a child of \"{}\".", parent.name, table.name)));
     }
-    // Depend on all ancestors, so that a concurrent statement cannot close a cycle through them.
+    // Record a dependency on every ancestor, so that a concurrent statement cannot create an
+    // inheritance cycle through one of them.
     scope.record_references(ancestors);
     Ok(())
 }
@@ -135,7 +136,8 @@ pub(crate) fn remove_parent(
     Ok(())
 }
 
-/// Fails unless an existing table fits under `parent` as a partition.
+/// Fails unless the columns, checks and triggers of `table` allow attaching it to `parent` as a
+/// partition.
 pub(crate) fn require_attachable(
     scope: &Scope<'_>,
     parent: &Relation,

@@ -52,14 +52,14 @@ pub(crate) fn alter_hierarchy(
                 .into_iter()
                 .try_for_each(|trigger| propagate_firing_mode(ddl, oid, trigger.oid))
         }
-        // DROP reaches the children's objects as dependents. The other actions affect only this
-        // table.
+        // Nothing to propagate. A DROP action has already removed the children's copies as
+        // dependents, and all other actions affect only this table.
         _ => Ok(()),
     }
 }
 
-/// Applies the action to one table, and orders it against that table's writers if its lock mode
-/// excludes them.
+/// Applies the action to one table. If the action's lock mode blocks writers, also makes the
+/// statement conflict with concurrent writers of that table.
 fn alter_table_alone(
     ddl: &mut DdlContext<'_>,
     oid: Oid,
@@ -163,7 +163,8 @@ fn propagate_column(ddl: &mut DdlContext<'_>, parent: Oid, name: &str) -> SqlRes
     limits::check();
     let parent = lookup::relation_by_oid(ddl.catalog(), parent)?;
     let Some(column) = parent.column(name) else { return Ok(()) };
-    // A default that is not constant is written into each row.
+    // If the default is not constant, the parent's rewrite has an expression for the new column.
+    // The children's rewrites use the same expression.
     let rewritten = ddl.effects().rewrite_columns(parent.oid);
     let value = rewritten.and_then(|columns| columns.get(column.number as usize - 1)?.clone());
     for child in parent.children() {

@@ -182,8 +182,8 @@ fn require_not_null_below(catalog: &Catalog, table: &Relation, name: &str) -> Sq
     Ok(())
 }
 
-/// The name of a table in the hierarchy under `root` for which `parents` returns a table outside
-/// that hierarchy.
+/// Finds a table, `root` or one of its descendants, that has a parent outside this hierarchy, and
+/// returns its name. `parents` returns the parents to consider for a table.
 fn find_table_with_outside_parent(
     catalog: &Catalog,
     root: Oid,

@@ -79,7 +79,8 @@ pub(crate) fn detach_partition(
         return Err(not_partition_error(&table.name, &parent.name));
     }
     if finalize {
-        // A detach takes one commit, even with CONCURRENTLY, so none is ever pending.
+        // FINALIZE always fails. DETACH PARTITION commits in a single step, even with CONCURRENTLY,
+        // so a detach is never pending.
         return Err(error(
             sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
             format!("cannot complete detaching partition \"{}\"", table.name),

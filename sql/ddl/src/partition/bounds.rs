@@ -26,7 +26,7 @@ const INVALID: &str = sqlstate::INVALID_OBJECT_DEFINITION;
 
 const INVALID_TABLE: &str = sqlstate::INVALID_TABLE_DEFINITION;
 
-/// `PARTITION BY` over the columns of a new table.
+/// Resolves the `PARTITION BY` clause of a new table against the table's columns.
 pub(crate) fn resolve_partitioning(
     scope: &Scope<'_>,
     table: &Relation,
@@ -205,7 +205,7 @@ fn evaluate_bound_value(
     }
 }
 
-/// `FOR VALUES …` of a partition of `parent`.
+/// Validates and evaluates the `FOR VALUES …` clause of a partition of `parent`.
 pub(crate) fn resolve_bound(
     scope: &Scope<'_>,
     parent: &Relation,

@@ -16,7 +16,7 @@ fn constraint_of(table: &Relation, index: Oid) -> Option<&Constraint> {
     table.constraints.iter().find(|known| constraint_index(known) == Some(index))
 }
 
-/// The parent's index over the partition's column numbers.
+/// A copy of the parent's `index` with its column numbers translated to those of `partition`.
 fn for_partition(parent: &Relation, index: &Index, partition: &Relation) -> Index {
     let numbers = partition::column_map(parent, partition);
     let mut index = Index { comment: None, ..index.clone() };
@@ -75,8 +75,9 @@ pub(crate) fn inherit_index(
     reason: InheritReason,
 ) -> SqlResult<()> {
     let constraint = constraint_of(parent, index.oid);
-    // CREATE INDEX adopts an incomplete partitioned index, unless that would leave a key
-    // unenforced.
+    // CREATE INDEX on the parent may attach an existing index of a sub-partitioned table even if
+    // that index is still invalid. A unique index may not, because uniqueness would not be
+    // enforced.
     let may_wait =
         reason == InheritReason::Altered && table.is_partitioned() && !parent.is_key(index);
     let existing = table.indexes.iter().find(|own| {
@@ -169,8 +170,8 @@ pub(crate) fn attach_index(
     set_state_upwards(ddl, index.oid, IndexState::Valid)
 }
 
-/// Sets the state of a partitioned index and of those above it. Each is valid only once all of its
-/// parts are.
+/// Sets the state of a partitioned index and of its ancestor indexes. An index becomes valid only
+/// if every partition has a valid index attached to it.
 fn set_state_upwards(ddl: &mut DdlContext<'_>, index: Oid, state: IndexState) -> SqlResult<()> {
     limits::check();
     let Some(table) = ddl.catalog().table_of_index(index).cloned() else { return Ok(()) };

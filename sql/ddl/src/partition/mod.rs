@@ -278,7 +278,8 @@ fn inherit_foreign_key(
     table.constraints.push(Constraint { oid, name, kind, comment: None, ..constraint.clone() });
     let is_self = referenced.oid == table.oid;
     foreign_keys::record_reference(ddl, table, &referenced, is_self, reason != InheritReason::New)?;
-    // A key that is added to the parent is validated there, for all partitions.
+    // Validate only on ATTACH PARTITION. A foreign key that is added to the parent is validated
+    // once on the parent, for all partitions.
     if reason == InheritReason::Attached && constraint.validated {
         ddl.effects_mut()
             .schedule(RowWork::ValidateForeignKey { table: table.oid, constraint: oid });

@@ -185,8 +185,8 @@ pub(crate) fn remove_member(
     let Some(mut role) = ddl.catalog().role(member).map(|role| Role::clone(role)) else {
         return Ok(());
     };
-    // The first release recorded grantors without the ADMIN option. Any administrator may revoke
-    // their grants.
+    // The first release could record a grantor that does not hold the ADMIN option. Any
+    // administrator of the role may revoke such a membership.
     let is_match = |one: &Membership| {
         one.role == group
             && (one.grantor == grantor || !is_grantor(ddl.catalog(), one.grantor, group))

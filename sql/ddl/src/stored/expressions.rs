@@ -70,8 +70,8 @@ pub(crate) fn bind_default(
             }
         })?;
     require_column_type(scope, &bound, column)?;
-    // PostgreSQL keeps a NULL that needs a coercion. For a domain, it overrides the domain's
-    // default.
+    // As in PostgreSQL, DEFAULT NULL is stored only if the NULL needs a coercion, to a domain or a
+    // type modifier. On a column of a domain type, the stored NULL overrides the domain's default.
     let is_coerced = ty.modifier >= 0 || base_type(scope.catalog(), ty.oid) != ty.oid;
     Ok(((is_coerced || !is_null(&bound.tree)).then_some(text), bound.is_volatile()))
 }
@@ -164,7 +164,7 @@ pub(crate) fn bind_check(
     Ok((text, columns.map(|column| column.number).collect()))
 }
 
-/// An index or partition key expression.
+/// Binds an index or partition key expression. Fails unless it is immutable.
 pub(crate) fn bind_key(
     scope: &Scope<'_>,
     table: &Relation,
@@ -223,7 +223,7 @@ pub(crate) fn bind_trigger_condition(
     Ok(text)
 }
 
-/// The USING clause of ALTER COLUMN TYPE.
+/// Binds the USING clause of ALTER COLUMN TYPE, and returns its stored text.
 pub(crate) fn bind_transform(
     scope: &Scope<'_>,
     table: &Relation,
@@ -247,7 +247,7 @@ pub(crate) fn bind_transform(
     Ok(text)
 }
 
-/// A column's default or generation expression must fit its new type.
+/// Fails if the column's default or generation expression cannot be assigned to the new type `ty`.
 pub(crate) fn require_default_fits(
     scope: &Scope<'_>,
     table: &Relation,

@@ -32,7 +32,8 @@ fn is_immutable_inlined(
             if let Some(known) = cache.get(&function.oid) {
                 return *known;
             }
-            // A recursive function is not inlined.
+            // Cache `false` before descending, so that a recursive function terminates the search
+            // and counts as not immutable.
             cache.insert(function.oid, false);
             let body =
                 scope.catalog().routine(function.oid).and_then(|one| inlinable_body(scope, one));
@@ -54,7 +55,9 @@ fn inlinable_body(scope: &Scope<'_>, routine: &Routine) -> Option<BoundDefinitio
     }
     let mut bound =
         stored::analyze(scope, Owner::Routine(routine), Usage::Query, &routine.body).ok()?;
-    // A body given as a string is parsed again under each caller's settings.
+    // A body given as a string is parsed again under each caller's settings. So a constant whose
+    // meaning depends on settings, or a mutable cast to the result type, makes the function depend
+    // on the session.
     bound.properties.reads_session |= bound.properties.has_ambiguous_constant
         || planner::bind::stored::is_mutable_cast(scope.catalog(), bound.ty().oid, routine.result);
     let Root::Queries(queries) = &bound.tree.root else { return None };

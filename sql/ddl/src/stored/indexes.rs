@@ -43,8 +43,8 @@ fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = S
         .filter(|stored| stored.site == Site::Index(index.oid))
 }
 
-/// Whether the entries of an index depend on Unicode data. Collations do not order entries, so they
-/// matter only in expressions.
+/// Whether the entries of an index depend on Unicode data. Index entries are never sorted by a
+/// collation, so a collation matters only if an index expression uses it.
 pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
     let folds_case = index.columns.iter().any(|part| {
         let ty = match part.key {
@@ -60,7 +60,8 @@ pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
     !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
 }
 
-/// Whether the function returned other results for some arguments in the first release.
+/// Whether this built-in function's results for some arguments have changed since the first
+/// release.
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
@@ -75,7 +76,8 @@ fn has_changed(function: &FunctionDef) -> bool {
     }
 }
 
-/// Why an index with unbound expressions may have been maintained inconsistently.
+/// For an index whose expressions are still stored as SQL text, the reason why its entries may not
+/// match its definition. `None` if there is no such reason.
 pub(crate) fn stale_reason(scope: &Scope<'_>, table: &Relation, index: &Index) -> Option<String> {
     let mut unbound = expressions(table, index)
         .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));

@@ -14,7 +14,8 @@ use crate::stored::{self, context_of, indexes};
 #[derive(Default)]
 pub struct Migration {
     pub changes: Vec<DescriptorChange>,
-    /// Definitions that do not bind, by descriptor. They stay text.
+    /// The definitions that failed to bind, each with the OID of its descriptor. They remain stored
+    /// as SQL text.
     pub failures: Vec<(Oid, SqlError)>,
 }
 
@@ -55,7 +56,8 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
             match limits::catch(|| stored::checked_text(context, &context.text(stored.text)?, true))
             {
                 Ok(bound) => *text = bound,
-                // Some function bodies are always text.
+                // Not a failure: a function body that cannot be represented as a tree stays SQL
+                // text.
                 Err(failure)
                     if matches!(stored.owner, Owner::Routine(_))
                         && failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {}

@@ -158,7 +158,8 @@ pub(crate) fn is_same_expression(
 ) -> bool {
     let normalized = |text: &str| {
         let (owner, mut text) = (Owner::Relation(table), text.to_owned());
-        // Reading generated SQL flattens nested conditions, so the second round is the fixed point.
+        // Convert twice. Parsing the generated SQL flattens nested AND and OR conditions, so the
+        // text is stable only after the second round.
         for _ in 0..2 {
             let tree = decode_or_bind(scope, table, Usage::Expression, &text).ok()?;
             text = tree.to_portable_sql(scope.catalog(), owner).ok()?;

@@ -131,8 +131,9 @@ fn regenerate(
             named
                 .chain(tree.fields.iter().map(|field| field.composite))
                 .find(|oid| objects.contains(oid))?;
-            // A field added later under the same name must not receive the value that a constant
-            // had for the dropped field.
+            // Clear the name of each dropped field in the tree. Otherwise a field that is later
+            // added under the same name would get the value that a stored constant had for the
+            // dropped field.
             for field in tree.fields.iter_mut().filter(|field| objects.contains(&field.composite)) {
                 let mut current =
                     composite_fields(scope.catalog(), field.composite).into_iter().flatten();
@@ -156,8 +157,9 @@ fn regenerate(
         false => tree.to_portable_sql(scope.catalog(), new.owner),
     };
     let text = text.ok().filter(|text| text != old.text)?;
-    // Another release may have spelled the same SQL differently, which is no reason to write the
-    // descriptor.
+    // The stored SQL may come from another release that formats it differently. Compare with the
+    // SQL that this release generates for the old catalog, so that formatting alone does not
+    // rewrite the descriptor.
     if let Some(tree) = Tree::decode(old.text) {
         unchanged = tree.encode(before, old.owner, old.usage).ok();
     }

@@ -10,9 +10,9 @@ use crate::errors::{invalid_table, unsupported};
 use crate::table::foreign_keys;
 use crate::{RowWork, display, lookup, statistics, type_names};
 
-/// Checks the foreign keys and statistics of a column that `action` has retyped. It runs after all
-/// actions of the statement, so that every table of a hierarchy has been rewritten by the time its
-/// rows are read.
+/// Rechecks the foreign keys and statistics of a column whose type `action` has changed. Call it
+/// after all actions of the statement, so that every table of a hierarchy is rewritten before the
+/// validation reads its rows.
 pub(crate) fn recheck_foreign_keys(
     ddl: &mut DdlContext<'_>,
     root: Oid,

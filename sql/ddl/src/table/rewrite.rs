@@ -23,16 +23,17 @@ pub(crate) fn rewrite_table(
         }
         return Ok(());
     }
-    // The rewrite stores the existing columns in every row. Columns added by this change keep their
-    // `missing` value.
+    // The rewrite stores a value for each existing column in every row, so these columns no longer
+    // need a `missing` value. Columns added by this change keep theirs.
     for column in table.columns.iter_mut().take(old.columns.len()) {
         column.missing = None;
     }
     ddl.effects_mut().cancel_index_builds(table.oid);
     table.table_id = table_ids::allocate_table_id(ddl.environment(), table)?;
     ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);
-    // Concurrent writers of referencing tables have locked parent rows under the old table id, so
-    // they must conflict with this statement.
+    // Concurrent writers of referencing tables have locked this table's rows under its old table
+    // id. Those locks do not protect the rewritten rows, so the writers must conflict with this
+    // statement.
     for (child, _) in ddl.catalog().foreign_keys_into(table.oid) {
         ddl.effects_mut().record_schema_change(child.oid, Rows::Unaffected);
     }

@@ -81,7 +81,8 @@ fn portable_sql_binds_to_same_types() {
     }
 }
 
-/// In the expected text, `{+}` stands for `OPERATOR(pg_catalog.+)`, and `TWICE` and `EQUALS` for pinned names.
+/// In the expected text, `{+}` stands for `OPERATOR(pg_catalog.+)`. `TWICE` and `EQUALS` stand for
+/// the names of a user-defined function and operator, qualified with their OIDs.
 #[test]
 fn lowering_keeps_precedence_constants_and_overloads() {
     for (written, expected) in [
@@ -130,7 +131,8 @@ fn long_operator_chain_lowers() {
     .expect("the stack suffices");
 }
 
-/// The text from before the DDL stands for the temporary view of another session.
+/// DDL does not update another session's temporary views. The test simulates such a view by keeping
+/// its stored text from before the DDL.
 #[test]
 fn outdated_tree_follows_renames_or_falls_back_to_sql() {
     let mut session = session_with(
@@ -144,7 +146,8 @@ fn outdated_tree_follows_renames_or_falls_back_to_sql() {
     assert_view_lowers_to(&session, &builds_row, bound::sql(&builds_row));
 }
 
-/// The stored text of equal defaults differs between releases, and with how a cast was written.
+/// Two equal defaults can have different stored text, depending on the release that stored them and
+/// on whether a cast was written explicitly.
 #[test]
 fn inherited_defaults_are_compared_by_meaning() {
     let mut session = session_with(

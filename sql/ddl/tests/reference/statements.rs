@@ -15,7 +15,8 @@ const PREPARATION: &[&str] = &[
     "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'",
 ];
 
-/// Headings, and below each the title and example of its statements, in an order in which they can run.
+/// The sections of the page: each is a heading and a list of (title, example statement). The
+/// examples are run in this order, so later ones may depend on earlier ones.
 const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "Rows",
@@ -173,8 +174,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
-/// The "runs" cell for an example: "yes", or "refused" with any message. Adds the statement's
-/// variant name to `kinds`.
+/// The text of the "runs" column for an example: "yes", or "refused" followed by the error message
+/// if there is one. Also adds the name of the example's `Statement` variant to `kinds`.
 fn answer(session: &mut Session, sql: &str, kinds: &mut BTreeSet<String>) -> String {
     let parsed = syntax::parse(sql).unwrap_or_else(|error| panic!("{sql}: {}", error.message));
     let statement = &parsed[0].statement;

@@ -170,7 +170,7 @@ pub enum AlterTableAction {
         concurrently: bool,
         finalize: bool,
     },
-    // Composite types.
+    // `ALTER TYPE ... ADD ATTRIBUTE`, for a composite type.
     AddAttribute {
         column: ColumnDefinition,
         behavior: DropBehavior,
@@ -295,7 +295,7 @@ pub struct AlterRole {
     pub kind: RoleKind,
     pub role: RoleName,
     pub options: Vec<RoleOption>,
-    /// In `ALTER GROUP g ADD | DROP USER`: true for DROP. The members are in `options`.
+    /// True for `ALTER GROUP g DROP USER`, false for `ADD USER`. The users are listed in `options`.
     pub drop_members: bool,
 }
 
@@ -338,9 +338,11 @@ pub struct RenameObject {
     /// The type of the renamed object, which may be a table's Column, Constraint or Attribute.
     pub object_type: ObjectType,
     pub object: ObjectReference,
-    /// For Column, Constraint and Attribute: the old name within `object`.
+    /// When a column, constraint or attribute is renamed, its old name. `object` is then the table
+    /// or type that contains it.
     pub part: Option<Identifier>,
-    /// For Column and Constraint: the relation type of `object`.
+    /// When a column or constraint is renamed, the kind of relation that the statement names, such
+    /// as `Table` or `View`.
     pub relation_type: ObjectType,
     pub only: bool,
     pub if_exists: bool,
@@ -438,7 +440,7 @@ pub struct Grant {
 pub enum GrantTarget {
     Objects(Vec<ObjectReference>),
     AllInSchema(Vec<String>),
-    /// Only within ALTER DEFAULT PRIVILEGES.
+    /// The objects that will be created later. Used only in ALTER DEFAULT PRIVILEGES.
     Defaults,
 }
 

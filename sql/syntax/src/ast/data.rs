@@ -129,7 +129,7 @@ pub enum MergeAction {
     Update {
         assignments: Vec<Assignment>,
     },
-    /// No `values`: `DEFAULT VALUES`.
+    /// `THEN INSERT`. `values` is `None` for `DEFAULT VALUES`.
     Insert {
         columns: Vec<TargetColumn>,
         overriding: Overriding,

@@ -47,7 +47,8 @@ pub enum TableElement {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LikeClause {
     pub table: ObjectName,
-    /// `(true, "all")` is INCLUDING ALL; lower-case words.
+    /// The INCLUDING (true) and EXCLUDING (false) options, each with its keyword in lower case. For
+    /// example, INCLUDING ALL is `(true, "all")`.
     pub options: Vec<(bool, String)>,
 }
 
@@ -82,7 +83,7 @@ pub struct Constraint {
 #[derive(Debug, Clone, PartialEq)]
 pub enum ConstraintKind {
     Null,
-    /// `column` only when written as a table constraint.
+    /// `NOT NULL`. `column` is set only if it was written as a table constraint.
     NotNull {
         column: Option<String>,
     },
@@ -105,7 +106,8 @@ pub enum ConstraintKind {
     ForeignKey(Box<ForeignKey>),
 }
 
-/// Columns are empty for a column constraint and for `USING INDEX`.
+/// A PRIMARY KEY or UNIQUE constraint. `columns` is empty for a column constraint and for `USING
+/// INDEX`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct KeyConstraint {
     pub columns: Vec<String>,
@@ -131,7 +133,7 @@ pub struct ForeignKey {
     /// Empty for a column constraint.
     pub columns: Vec<String>,
     pub table: ObjectName,
-    /// Empty: the primary key.
+    /// If empty, the foreign key references the primary key.
     pub referenced_columns: Vec<String>,
     pub match_type: ForeignKeyMatch,
     pub on_delete: ReferentialAction,
@@ -178,7 +180,8 @@ pub struct PartitionBound {
 pub enum PartitionValues {
     Default,
     List(Vec<Expr>),
-    /// MINVALUE and MAXVALUE are column references of that name.
+    /// `FROM (...) TO (...)`. MINVALUE and MAXVALUE are parsed as column references named
+    /// `minvalue` and `maxvalue`.
     Range {
         from: Vec<Expr>,
         to: Vec<Expr>,
@@ -282,7 +285,7 @@ pub struct AlterSequence {
     pub location: Location,
 }
 
-/// Numbers are decimal text with sign.
+/// An option of CREATE or ALTER SEQUENCE. Numbers are kept as decimal text, including their sign.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SequenceOption {
     As(TypeName),
@@ -294,7 +297,7 @@ pub enum SequenceOption {
     Restart(Option<String>),
     Cache(String),
     Cycle(bool),
-    /// `OWNED BY NONE` has one part, `none`.
+    /// `OWNED BY table.column`. `OWNED BY NONE` is stored as the one-part name `none`.
     OwnedBy(ObjectName),
     SequenceName(ObjectName),
     Logged(bool),
@@ -319,7 +322,7 @@ pub struct CreateType {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum TypeDefinition {
-    /// `CREATE TYPE t`.
+    /// `CREATE TYPE t` without a definition, which creates a shell type.
     Shell,
     Enum(Vec<String>),
     Composite(Vec<ColumnDefinition>),
@@ -390,7 +393,7 @@ pub enum FunctionOption {
     Window,
     /// `immutable`, `stable`, `volatile`.
     Volatility(String),
-    /// RETURNS NULL ON NULL INPUT.
+    /// True for STRICT or RETURNS NULL ON NULL INPUT; false for CALLED ON NULL INPUT.
     Strict(bool),
     LeakProof(bool),
     SecurityDefiner(bool),
@@ -420,7 +423,7 @@ pub enum TriggerTiming {
 pub enum TriggerEvent {
     Insert,
     Delete,
-    /// With the columns of `UPDATE OF`.
+    /// `UPDATE [OF columns]`.
     Update(Vec<String>),
     Truncate,
 }

@@ -160,7 +160,8 @@ impl OperatorExpr {
 }
 
 impl Clone for OperatorExpr {
-    // A loop over the left spine: a chain of thousands of terms must not use a frame for each.
+    // Clones the chain of left operands in a loop, because recursion could overflow the stack on a
+    // chain of thousands of terms.
     fn clone(&self) -> OperatorExpr {
         limits::check();
         let mut spine = vec![self];
@@ -205,7 +206,7 @@ pub enum IsTest {
     False,
     Unknown,
     Document,
-    /// `NFC` unless written.
+    /// `IS [form] NORMALIZED`. `None` means the default form, NFC.
     Normalized(Option<String>),
     /// `IS JSON [VALUE|ARRAY|OBJECT|SCALAR] [WITH UNIQUE KEYS]`.
     Json {

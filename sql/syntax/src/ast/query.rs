@@ -37,7 +37,8 @@ pub struct SetOperation {
 }
 
 impl Clone for SetOperation {
-    // A loop over the left spine, as for operators: `UNION ALL` chains are long in practice.
+    // Clones the chain of left operands in a loop, because recursion could overflow the stack on a
+    // long `UNION ALL` chain.
     fn clone(&self) -> SetOperation {
         limits::check();
         let mut spine = vec![self];
@@ -313,7 +314,7 @@ pub enum JoinType {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum JoinConstraint {
-    /// Only for CROSS.
+    /// No join condition. Used only for CROSS JOIN.
     None,
     On(Expr),
     Using {
@@ -348,7 +349,8 @@ impl Join {
 }
 
 impl Clone for Join {
-    // A loop over the left spine, as for operators.
+    // Clones the chain of left sides in a loop, because recursion could overflow the stack on a
+    // long chain of joins.
     fn clone(&self) -> Join {
         limits::check();
         let mut spine = vec![self];

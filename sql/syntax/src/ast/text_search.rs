@@ -4,9 +4,11 @@ use super::{ObjectName, OptionItem};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum AlterTextSearch {
-    /// An option without a value is removed.
+    /// `ALTER TEXT SEARCH DICTIONARY`. An option that is listed without a value is removed from the
+    /// dictionary.
     Dictionary { name: ObjectName, options: Vec<OptionItem> },
-    /// No token types means all of them.
+    /// `ALTER TEXT SEARCH CONFIGURATION`. If `token_types` is empty, the change applies to all
+    /// token types.
     Configuration { name: ObjectName, token_types: Vec<String>, change: MappingChange },
 }
 

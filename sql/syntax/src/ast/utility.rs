@@ -141,7 +141,7 @@ pub struct Execute {
 pub struct DeclareCursor {
     pub name: String,
     pub binary: bool,
-    /// `None`: unspecified.
+    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, and `None` if neither was written.
     pub scroll: Option<bool>,
     pub insensitive: Option<bool>,
     pub hold: bool,
@@ -202,7 +202,7 @@ pub enum LockMode {
 /// `VACUUM` and `ANALYZE`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Vacuum {
-    /// False: ANALYZE.
+    /// True for VACUUM, false for ANALYZE.
     pub vacuum: bool,
     pub options: Vec<OptionItem>,
     pub targets: Vec<(RelationName, Vec<String>)>,

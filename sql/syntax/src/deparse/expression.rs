@@ -4,7 +4,9 @@
 use super::{Printer, quote_literal};
 use crate::ast::*;
 
-/// Left-associative precedence classes; `None` for comparisons, which do not associate.
+/// The precedence class of a left-associative binary operator. Operators of one class can be
+/// chained without parentheses. `None` for prefix operators, and for comparisons, which do not
+/// associate.
 fn chain_class(operator: &OperatorExpr) -> Option<u8> {
     operator.left.as_ref()?;
     if !operator.schema.is_empty() {

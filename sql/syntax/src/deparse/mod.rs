@@ -53,7 +53,8 @@ impl Printer {
         }
     }
 
-    /// `s.+` without quotes around the operator.
+    /// Prints a possibly qualified operator name such as `s.+`. The operator symbol is never
+    /// quoted.
     pub fn operator_name(&mut self, schema: &[String], name: &str) {
         for part in schema {
             self.identifier(part);

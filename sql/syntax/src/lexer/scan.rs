@@ -338,7 +338,8 @@ fn to_decimal(digits: &str, radix: u32) -> Option<String> {
         return None;
     }
     let mut limbs: Vec<u64> = vec![0];
-    // A limb has 30 bits, so it can take 32 more at a time without overflow.
+    // Each limb is below 2^30, so it can be shifted left by 32 bits without overflowing a `u64`.
+    // Process up to 32 bits of digits at a time.
     for chunk in digits.as_bytes().chunks(32 / digit_bits) {
         limits::check();
         let mut carry = 0_u64;

@@ -73,7 +73,7 @@ fn literals_and_identifiers_are_decoded() {
 
 #[test]
 fn long_non_decimal_integers_are_exact() {
-    // Each is 2^18000 - 1.
+    // Each of these three literals has the value 2^18000 - 1.
     for (prefix, digit, count) in [("0x", "f", 4_500), ("0o", "7", 6_000), ("0b", "1", 18_000)] {
         let text = values(&format!("{prefix}{}", digit.repeat(count))).remove(0);
         assert_eq!(text.len(), 5_419, "{prefix}");

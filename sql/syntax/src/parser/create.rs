@@ -107,7 +107,8 @@ impl Parser<'_> {
             self.skip(1);
             IndexBuild::Async
         } else if self.token().text == "async" && self.symbol_ahead(3, "(") {
-            // `ASYNC ON t (...)`: DSQL's keyword, not an index of that name.
+            // In `CREATE INDEX ASYNC ON t (...)`, ASYNC is Aurora DSQL's keyword, not the name of
+            // the index.
             self.skip(1);
             IndexBuild::Async
         } else {

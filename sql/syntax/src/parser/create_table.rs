@@ -4,7 +4,7 @@ use super::{Parse, Parser};
 use crate::ast::*;
 
 impl Parser<'_> {
-    /// After `CREATE [persistence] TABLE`.
+    /// Parses the rest of the statement after `CREATE [TEMP | UNLOGGED] TABLE`.
     pub fn create_table(
         &mut self,
         persistence: Persistence,
@@ -98,7 +98,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Distinguishes `t (a, b) AS` and `t WITH (...) AS` from a table with columns.
+    /// Whether the tokens after the table name belong to CREATE TABLE AS, as in `t (a, b) AS` or `t
+    /// WITH (...) AS`, rather than to a list of column definitions.
     fn create_as_follows(&self) -> bool {
         if self.at_any(&["as", "using", "on", "tablespace", "with", "without"]) {
             return true;
@@ -164,7 +165,7 @@ impl Parser<'_> {
         Ok(!without)
     }
 
-    /// After `CREATE [UNLOGGED] MATERIALIZED VIEW`.
+    /// Parses the rest of the statement after `CREATE [UNLOGGED] MATERIALIZED VIEW`.
     pub fn create_materialized_view(
         &mut self,
         persistence: Persistence,

@@ -68,7 +68,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses `( query )` or `( expr, ... )`. A nested leading `(` may begin either.
+    /// Parses `( query )` or `( expr, ... )`. If the contents start with another `(`, they may be
+    /// either one, as in `((SELECT 1) UNION ...)` and `((SELECT 1) + 1)`.
     pub fn parenthesized_contents(&mut self) -> Parse<Contents> {
         self.enter()?;
         let ambiguous = self.parentheses_open_query();
@@ -276,7 +277,8 @@ impl Parser<'_> {
         Ok(Expr::Array { elements, location })
     }
 
-    /// `timestamp with time zone '...'`, `interval '1' day`, or a column of that name.
+    /// Parses an operand that starts with a type keyword. It is either a typed literal, such as
+    /// `timestamp with time zone '...'` or `interval '1' day`, or a column named like the keyword.
     fn sql_typed_literal(&mut self) -> Parse<Expr> {
         let location = self.location();
         let word = self.token().text.clone();
@@ -293,8 +295,8 @@ impl Parser<'_> {
             };
             !continues
         };
-        // WITH and WITHOUT continue a type name only in `time` or `timestamp` `WITH[OUT] TIME
-        // ZONE`.
+        // A following WITH or WITHOUT is part of the type name only in `time` or `timestamp`
+        // `WITH[OUT] TIME ZONE`.
         let is_type = !next_ends_name
             && match &*self.token_at(1).text {
                 "with" | "without" if self.token_at(1).kind == TokenKind::Keyword => {

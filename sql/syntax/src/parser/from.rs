@@ -53,7 +53,8 @@ impl Parser<'_> {
                 left = join(join_type, constraint, left, right, location);
                 continue;
             }
-            // `a JOIN b JOIN c ON x ON y`: the right side takes joins until its own ON.
+            // In `a JOIN b JOIN c ON x ON y`, the right side is `b JOIN c ON x`. So the right side
+            // keeps consuming joins until this join's ON or USING follows.
             let first = self.from_primary()?;
             let right = if self.at_any(&["on", "using"]) {
                 first

@@ -26,7 +26,7 @@ impl Parser<'_> {
             }
         }
         self.expect_symbol(")")?;
-        // `type(modifiers) 'text'`.
+        // If a string follows, this was not a call but a typed literal: `type(modifiers) 'text'`.
         if self.kind() == TokenKind::String && !call.star && !call.distinct && !call.variadic {
             let mut type_name = TypeName::system("", location);
             type_name.names = call.name.parts;
@@ -340,7 +340,8 @@ impl Parser<'_> {
         Ok(sql_call("overlay", arguments, location))
     }
 
-    /// The rest of `name(first, ...)`, a plain call of an unqualified name.
+    /// Parses the rest of an ordinary call `name(...)` whose leading `arguments` have already been
+    /// parsed.
     fn plain_arguments(
         &mut self,
         name: &str,

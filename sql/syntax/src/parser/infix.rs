@@ -27,7 +27,8 @@ pub const COLLATE: u8 = 13;
 pub const SIGN: u8 = 14;
 pub const CAST: u8 = 16;
 
-/// The weight of a cast, IS test or COLLATE in a chain's length. An operator counts as 1.
+/// How much a cast, an IS test or a COLLATE counts towards the `MAX_CHAIN` limit. A binary operator
+/// counts as 1.
 const OTHER_CHAIN_COST: u32 = 8;
 
 /// Selects one of PostgreSQL's two expression grammars. The restricted `b_expr` has no AND, IN,
@@ -172,8 +173,9 @@ impl Parser<'_> {
     /// The right operand of a non-associative operator.
     fn right_operand(&mut self, precedence: u8, grammar: Grammar) -> Parse<Expr> {
         let right = self.climb(precedence + 1, grammar)?;
-        // `infix_precedence` uses its operand only to detect OVERLAPS, which has another
-        // precedence, so `right` can be passed.
+        // Reject a second operator of the same precedence, as in `a = b = c`. `infix_precedence`
+        // expects the left operand, but uses it only to detect OVERLAPS, which has a different
+        // precedence. Passing `right` is therefore safe.
         if self.infix_precedence(grammar, &right) == Some(precedence) {
             return Err(self.unexpected());
         }

@@ -51,8 +51,8 @@ pub struct Parser<'a> {
     depth: u32,
     /// An upper bound on the height of the subtrees parsed so far at the current depth.
     height: u32,
-    /// The token range of the last run of `(` that was examined, so that a run is scanned only
-    /// once.
+    /// The token range of the most recently examined sequence of consecutive `(`. It is cached so
+    /// that each such sequence is scanned only once.
     parenthesis_run: (usize, usize),
 }
 
@@ -263,8 +263,8 @@ impl<'a> Parser<'a> {
         error
     }
 
-    /// Increments the nesting depth. An error aborts the whole parse, so callers need to `leave`
-    /// only on success.
+    /// Increments the nesting depth, and fails if it exceeds `MAX_DEPTH`. Callers must call `leave`
+    /// only on success, because an error aborts the whole parse.
     pub fn enter(&mut self) -> Parse<()> {
         limits::check();
         self.depth += 1;
@@ -292,7 +292,8 @@ impl<'a> Parser<'a> {
         if *chain > MAX_CHAIN || self.height > MAX_HEIGHT { Err(self.too_deep()) } else { Ok(()) }
     }
 
-    /// Whether the run of `(` at the current token leads to a query.
+    /// Whether the current token is `(`, and the first token after all consecutive `(` starts a
+    /// query.
     pub fn parentheses_open_query(&mut self) -> bool {
         let (start, end) = self.parenthesis_run;
         if !(start <= self.position && self.position < end) {

@@ -14,12 +14,12 @@ fn is_name(token: &Token<'_>, categories: &[Category]) -> bool {
 }
 
 impl<'a> Parser<'a> {
-    /// Whether the token `ahead` positions on can name a column or table.
+    /// Whether the token at offset `ahead` from the current token can be a column or table name.
     pub fn is_column_name(&self, ahead: usize) -> bool {
         is_name(self.token_at(ahead), &[Category::Unreserved, Category::ColumnName])
     }
 
-    /// Whether the token `ahead` positions on can name a type or function.
+    /// Whether the token at offset `ahead` from the current token can be a type or function name.
     pub fn is_type_or_function_name(&self, ahead: usize) -> bool {
         is_name(self.token_at(ahead), &[Category::Unreserved, Category::TypeOrFunctionName])
     }

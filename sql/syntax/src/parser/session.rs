@@ -150,7 +150,7 @@ impl Parser<'_> {
         Ok(name)
     }
 
-    /// After SET: the name and value.
+    /// Parses the setting's name and value, which follow `SET [SESSION | LOCAL]`.
     pub fn set_rest(&mut self) -> Parse<SetVariable> {
         let location = self.location();
         let mut setting = SetVariable {

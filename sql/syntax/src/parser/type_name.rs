@@ -83,7 +83,8 @@ impl Parser<'_> {
         ]) || self.at_words(&["double", "precision"])
     }
 
-    /// A type without array bounds. `default_length`: whether `char` means `char(1)`.
+    /// Parses a type without array bounds. If `default_length` is true, `char` without a length
+    /// means `char(1)`.
     pub fn simple_type(&mut self, default_length: bool) -> Parse<TypeName> {
         let location = self.location();
         if self.at_sql_type() {
@@ -247,6 +248,6 @@ impl Parser<'_> {
 }
 
 fn one() -> Expr {
-    // PostgreSQL gives the implied length no location either.
+    // The implied length 1 does not appear in the text, so it has no location, as in PostgreSQL.
     Expr::Literal(Literal { value: LiteralValue::Integer(1), location: u32::MAX })
 }

@@ -6,7 +6,8 @@ use super::{Lowering, NOWHERE, literal, object_name};
 use crate::bound::call_syntax::SqlSyntaxCall;
 use crate::bound::tree::{Call, Frame, Json, Node, Over, SortKey, Value, Window};
 
-/// The text of a constant that SQL's syntax writes as a keyword.
+/// The text of a constant argument that SQL syntax writes as a keyword, such as `year` in
+/// `EXTRACT(year FROM x)`.
 fn word(node: &Node) -> Option<String> {
     let Node::Constant { value: Value::Text(word), .. } = node else { return None };
     Some(word.clone())
@@ -38,7 +39,9 @@ impl Lowering<'_> {
         })))
     }
 
-    /// A portable call keeps SQL's syntax, so that it is still displayed that way after it is bound again.
+    /// Lowers a call such as `EXTRACT(f FROM x)` under `Naming::Portable`. The result keeps the
+    /// special SQL syntax, so that the call is still displayed in that syntax after it is bound
+    /// again.
     fn sql_syntax_call(&mut self, call: &SqlSyntaxCall<'_>) -> Option<Expr> {
         let string = |node| word(node).map(|word| literal(LiteralValue::String(word)));
         let arguments = match (call.name, call.arguments.as_slice()) {

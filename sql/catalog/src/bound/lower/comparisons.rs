@@ -142,8 +142,9 @@ impl Lowering<'_> {
         })))
     }
 
-    /// Stays a list, because the optimizer matches the IN lists of queries with those of index predicates. The binder adds
-    /// the casts of both sides again.
+    /// Lowers `x IN (…)` to an IN list again instead of `= ANY`, because the optimizer matches the
+    /// IN lists of queries against the IN lists of index predicates. The casts on both sides are
+    /// removed; the binder adds them back.
     fn in_list(&mut self, pair: &Comparison, negated: bool) -> Option<Expr> {
         let (left, array) = match (&pair.left, &pair.right) {
             (Node::Cast { operand: left, .. }, Node::Cast { operand: array, .. }) => {

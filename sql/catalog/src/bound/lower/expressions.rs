@@ -137,10 +137,12 @@ impl Lowering<'_> {
             Some(field) => Some(self.tree.fields.get(field)?.name.as_str()),
             None => None,
         };
-        // A row that is being written has no system columns yet.
+        // Replace `tableoid` with a constant, because a row that is being written has no system
+        // columns yet.
         if self.is_pinned() && row != OwnRow::Policy && name == Some("tableoid") {
             let owner = self.owner.relation()?;
-            // A trigger's transition table is a virtual copy of its table, under another OID.
+            // A trigger's transition table is a virtual copy of the real table with another OID.
+            // Use the OID of the real table.
             let copied = self.catalog.relation_of_row_type(owner.type_oid);
             let table = copied.filter(|_| owner.is_virtual()).map_or(owner.oid, |table| table.oid);
             return self
@@ -192,7 +194,8 @@ impl Lowering<'_> {
         left
     }
 
-    /// As in the parser, a first term of the same kind is merged into the chain.
+    /// Lowers an AND or OR chain. If the first term is a chain of the same operator, it is
+    /// flattened into this chain, as the parser does.
     fn connective(&mut self, terms: &[Node], is_and: bool) -> Option<Expr> {
         let (first, rest) = terms.split_first()?;
         let mut lowered = match self.node(first)? {
@@ -221,7 +224,8 @@ impl Lowering<'_> {
         Some(indirection(self.node(operand)?, steps, continues))
     }
 
-    /// Subscripts of subscripts stay a separate node: `(a[1:2])[1]` is not `a[1:2][1]`.
+    /// Lowers array subscripts. They are not merged with subscripts of the operand, because
+    /// `(a[1:2])[1]` differs from `a[1:2][1]`.
     fn subscripts(&mut self, operand: &Node, subscripts: &[Subscript]) -> Option<Expr> {
         let base = self.node(operand)?;
         let steps = self.each(subscripts, |lowering, subscript| match subscript {
@@ -235,7 +239,8 @@ impl Lowering<'_> {
     }
 }
 
-/// With `continues`, the steps are appended to those of `base`.
+/// Applies subscript or field `steps` to `base`. If `continues` is true and `base` is itself an
+/// indirection, the steps are appended to its chain.
 fn indirection(base: Expr, steps: Vec<IndirectionStep>, continues: bool) -> Expr {
     match base {
         Expr::Indirection(mut chain) if continues => {

@@ -44,7 +44,8 @@ pub(super) struct Lowering<'a> {
 #[derive(Clone, Copy, Default)]
 struct Level {
     qualifies_columns: bool,
-    /// This query or an enclosing one has a FROM item, whose columns could hide a function's parameter.
+    /// Whether this query or an enclosing query has a FROM item. A column of such an item could
+    /// shadow a function parameter of the same name.
     has_ranges: bool,
 }
 
@@ -90,7 +91,8 @@ impl<'a> Lowering<'a> {
         items.into_iter().map(|item| lower(self, item)).collect()
     }
 
-    /// Lowers an optional part. The outer `None` is a failure, as for all methods.
+    /// Lowers an optional part. Returns `Some(None)` if the part is absent, and `None` if lowering
+    /// it fails.
     fn optional<T, U>(
         &mut self,
         part: Option<T>,
@@ -121,7 +123,7 @@ fn explicit_row(fields: Vec<ast::Expr>) -> ast::Expr {
     ast::Expr::Row { fields, explicit: true, location: NOWHERE }
 }
 
-/// `(a, b)`, or the only member itself.
+/// Builds the row `(a, b)`. A single field is returned as it is, without a row around it.
 fn implicit_row(mut fields: Vec<ast::Expr>) -> Option<ast::Expr> {
     match fields.len() {
         0 | 1 => fields.pop(),

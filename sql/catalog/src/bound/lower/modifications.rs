@@ -102,7 +102,8 @@ impl Lowering<'_> {
         Some(ast::OnConflict { target, action, location: NOWHERE })
     }
 
-    /// The keys and the predicate that select an index. As in CREATE INDEX, their columns are not qualified.
+    /// Lowers the target of `ON CONFLICT (keys) WHERE predicate`, which selects the arbiter index.
+    /// As in CREATE INDEX, column names in it are not qualified.
     fn inference(&mut self, conflict: &Conflict) -> Option<ConflictTarget> {
         let qualifies_columns = std::mem::take(&mut self.level.qualifies_columns);
         let elements = self.each(&conflict.keys, |lowering, key| {

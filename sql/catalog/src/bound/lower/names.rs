@@ -22,7 +22,9 @@ impl Lowering<'_> {
         Some(self.is_pinned().then(|| "pg_catalog".to_owned()).into_iter().collect())
     }
 
-    /// The binder reads an OID in the position of the database as the only candidate.
+    /// The qualifiers of a user-defined function or operator: its schema, preceded by its OID under
+    /// `Naming::Pinned`. The OID stands where a database name would, and makes the binder choose
+    /// exactly that object.
     fn user_defined_qualifiers(&self, object: Oid, schema: Oid) -> Option<Vec<String>> {
         let pin = self.is_pinned().then(|| object.to_string());
         Some(pin.into_iter().chain([self.schema_name(schema)?]).collect())
@@ -111,7 +113,8 @@ fn array_of(mut element: ast::TypeName) -> ast::TypeName {
     element
 }
 
-/// As in the parser, only the types that SQL spells with keywords are qualified.
+/// The name of a built-in type. As in the parser's output, it is qualified with `pg_catalog` only
+/// if SQL spells the type with keywords, such as `double precision`.
 fn builtin_type_name(ty: Type) -> Option<ast::TypeName> {
     if let Some(element) = builtin::element_of(ty.oid) {
         return builtin_type_name(Type { oid: element, ..ty }).map(array_of);
@@ -128,7 +131,8 @@ fn builtin_type_name(ty: Type) -> Option<ast::TypeName> {
             (true, digits.map_or_else(Vec::new, |(precision, scale)| vec![precision, scale]))
         }
         oid::VARCHAR => (true, length(4)),
-        // The keywords `character` and `bit` without a length would mean a length of 1.
+        // Use the keyword spelling only if there is a length, because plain `character` and `bit`
+        // would mean a length of 1.
         oid::BPCHAR => (ty.modifier >= 4, length(4)),
         oid::BIT => (ty.modifier >= 0, length(0)),
         oid::VARBIT | oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => {
@@ -153,7 +157,7 @@ fn builtin_type_name(ty: Type) -> Option<ast::TypeName> {
     })
 }
 
-/// The low half of an interval's modifier if it sets no precision.
+/// The low 16 bits of an interval's type modifier when no precision is specified.
 const ANY_INTERVAL_PRECISION: i32 = 0xffff;
 
 fn fields_of_interval(modifier: i32) -> Option<IntervalFields> {

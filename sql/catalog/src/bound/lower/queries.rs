@@ -114,7 +114,8 @@ impl Lowering<'_> {
         Some(left)
     }
 
-    /// As in the parser, a query without clauses of its own is just its body.
+    /// Lowers an operand of a set operation. As in the parser, an operand without WITH, ORDER BY,
+    /// LIMIT, OFFSET or locking clauses is reduced to its body.
     fn set_operand(&mut self, operand: &Query) -> Option<QueryBody> {
         let query = self.query(operand)?;
         let is_bare = query.with.is_none()
@@ -148,7 +149,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// The binder tells the items of a select list apart by their locations, so each gets its position.
+    /// Lowers the select list. The binder distinguishes the items by their `location`, so each item
+    /// gets its index in the list as its location.
     pub(super) fn targets(&mut self, select: &Select) -> Option<Vec<ast::SelectItem>> {
         self.each(select.targets.iter().zip(0..), |lowering, ((name, node), location)| {
             let is_implied = lowering.aliases.column_name(node).as_ref() == Some(name);

@@ -94,7 +94,8 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// The expression behind a select list position.
+    /// If `key` is a position in the select list, returns the expression at that position.
+    /// Otherwise returns `key`.
     pub(super) fn selected(&self, key: &'a Node) -> &'a Node {
         match key {
             Node::Output(position) => {
@@ -108,7 +109,8 @@ impl<'a> Printer<'a> {
     pub(super) fn key(&mut self, key: &'a Node) -> Option<()> {
         let key = self.selected(key);
         let wraps = match key {
-            // A bare number would be a position.
+            // Always print a constant with its type, because a bare number would be read as a
+            // position in the select list.
             Node::Constant { ty, value } => {
                 return if self.constant(*ty, value)? { Some(()) } else { self.cast_to(*ty) };
             }

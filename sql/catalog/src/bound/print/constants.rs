@@ -8,7 +8,7 @@ use crate::bound::constants::{ConstantText, object_without_session};
 use crate::bound::tree::{Type, Value};
 
 impl Printer<'_> {
-    /// Returns whether it printed the type.
+    /// Prints a constant, and returns whether the output includes a cast to its type.
     pub(super) fn constant(&mut self, ty: Type, value: &Value) -> Option<bool> {
         let text = ConstantText {
             tree: self.tree,

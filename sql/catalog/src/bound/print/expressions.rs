@@ -81,7 +81,8 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// A member of a list in which `t.*` would be expanded.
+    /// Prints a list member. A whole-row reference gets a cast, because a plain `t.*` in the list
+    /// would be expanded to the columns of `t`.
     pub(super) fn unexpanded(&mut self, node: &'a Node) -> Option<()> {
         self.node(node)?;
         match node {
@@ -171,7 +172,8 @@ impl<'a> Printer<'a> {
     fn cast(&mut self, operand: &'a Node, ty: Type) -> Option<()> {
         limits::check();
         let wraps = !self.is_pretty();
-        // PostgreSQL applies a cast between string types below COLLATE.
+        // For a cast to a string type, PostgreSQL prints `x::type COLLATE c` instead of `(x COLLATE
+        // c)::type`.
         if let Node::Collate { operand, collation } = operand
             && functions::type_catalog::category(self.catalog, ty.oid) == 'S'
         {
@@ -283,7 +285,8 @@ impl<'a> Printer<'a> {
         })
     }
 
-    /// Prints what precedes the query, and returns what follows it.
+    /// Prints the opening text of a subquery expression, such as `ARRAY(`, and returns the matching
+    /// closing text.
     fn open_subquery(&mut self, kind: &'a SubqueryKind) -> Option<&'static str> {
         match kind {
             SubqueryKind::Scalar => self.push("("),

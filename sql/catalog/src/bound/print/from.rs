@@ -46,7 +46,8 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// Prints the alias and the column aliases, unless the item has them anyway.
+    /// Prints the alias and column aliases of a FROM item. Prints nothing if the alias equals
+    /// `implied`, the item's default name, and there are no column aliases.
     fn alias(&mut self, range: usize, implied: Option<&String>) {
         let Some(name) = self.aliases.range(range) else { return };
         let columns = self.aliases.column_list(range);

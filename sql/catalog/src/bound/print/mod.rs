@@ -26,7 +26,8 @@ pub enum Style<'a> {
 
 /// Indentation of a nested query.
 const QUERY_INDENT: i32 = 8;
-/// Indentation beyond this grows slowly and wraps around.
+/// From this many columns on, indentation grows at a quarter of the rate and wraps around, so that
+/// deep nesting does not produce huge output.
 const INDENT_LIMIT: i32 = 40;
 
 pub struct Printer<'a> {
@@ -47,7 +48,7 @@ pub struct Printer<'a> {
 #[derive(Clone, Copy, Default)]
 struct Level<'a> {
     indent: i32,
-    /// A query that starts here is a subquery.
+    /// Whether the printer is already inside a query, so that any query printed next is a subquery.
     is_nested: bool,
     qualifies_columns: bool,
     has_ranges: bool,
@@ -159,7 +160,9 @@ impl<'a> Printer<'a> {
         self.out.truncate(self.out.trim_end_matches(' ').len());
     }
 
-    /// Starts a line, `shift` columns from the current indentation. The RETURN clause of a function is a single line.
+    /// Starts a new line, indented by `shift` columns relative to the current level, and prints
+    /// `text`. A function's RETURN clause stays on one line, so there it prints a space instead of
+    /// a line break.
     fn line(&mut self, shift: i32, text: &str) {
         self.trim();
         if !self.breaks_lines() {

@@ -8,7 +8,8 @@ use crate::bound::tree::{Callee, Collation, Type};
 use crate::{PG_CATALOG, SystemContext, TEMPORARY_SCHEMA, objects, quote_identifier};
 
 impl Printer<'_> {
-    /// The schema and a dot, or nothing if the style finds the object without.
+    /// The `schema.` prefix of an object's name. It is empty in error messages, and if the object
+    /// is visible on the search path.
     fn prefix(
         &self,
         schema: Oid,

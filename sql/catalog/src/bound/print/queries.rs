@@ -5,7 +5,8 @@ use crate::bound::tree::{Body, Cte, FromItem, Grouping, Node, Query, Select, Sou
 use crate::quote_identifier;
 
 impl<'a> Printer<'a> {
-    /// `names` replace the output names. Unless `exposes_names`, nothing can refer to an output without a name.
+    /// Prints a query. `names` override the names of its output columns. `exposes_names` is false
+    /// if nothing can refer to the output columns, so an unnamed column needs no alias.
     pub(super) fn query(
         &mut self,
         query: &'a Query,
@@ -51,7 +52,8 @@ impl<'a> Printer<'a> {
         self.push(keyword);
     }
 
-    /// VALUES cannot name its columns, so other names need a SELECT around it.
+    /// Prints a VALUES list. Its columns are always named `column1`, `column2` and so on, so it is
+    /// wrapped in a SELECT if `names` differ from these defaults.
     fn values(&mut self, rows: &'a [Vec<Node>], names: &[&str], is_nested: bool) -> Option<()> {
         let columns =
             names.iter().zip(1..).map(|(name, number)| (format!("column{number}"), *name));
@@ -114,7 +116,8 @@ impl<'a> Printer<'a> {
         names: &[&str],
         exposes_names: bool,
     ) -> Option<()> {
-        // Where the operator changes, everything to its left is in parentheses.
+        // Wherever the set operator differs from the previous one, parenthesize everything to its
+        // left.
         let changes = |position: usize| position > 0 && rest[position - 1].0 != rest[position].0;
         (0..rest.len()).filter(|position| changes(*position)).for_each(|_| self.open_group());
         self.set_operand(first, names, exposes_names)?;
@@ -267,7 +270,8 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// A key of ORDER BY or DISTINCT ON, where a bare name would mean an output before a column.
+    /// Prints a key of ORDER BY or DISTINCT ON. There an unqualified name resolves to an output
+    /// column first, so an input column is qualified if a different output has the same name.
     fn output_key(&mut self, key: &'a Node, names: &[&str]) -> Option<()> {
         let (level, node) = (self.level, self.selected(key));
         if let Some(column) = self.aliases.column_name(node) {
