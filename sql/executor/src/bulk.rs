@@ -102,7 +102,8 @@ impl RowCopier {
             constraints.find(|known| known.name == check.name).is_none_or(|known| known.validated)
         };
         let checks = target.checks.iter().filter(|check| is_valid(check)).cloned().collect();
-        // The copied rows are final, and a background job has no end of statement at which to check them.
+        // Make deferrable constraints immediate: the copied rows will not change again, and a
+        // background job has no end of statement at which to run deferred checks.
         let immediate = |exclusion: &Exclusion| Exclusion {
             deferrable: false,
             initially_deferred: false,

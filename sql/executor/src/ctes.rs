@@ -9,8 +9,9 @@ use crate::context::{Context, internal};
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
-/// Up to this many rows, a chunk is a single batch, so no rows are computed before they are needed.
-/// Later chunks double the result, which limits the number of spill files.
+/// A WITH query's result is computed in chunks. Until the result has this many rows, each chunk is
+/// a single batch, so no rows are computed before they are needed. After that, each chunk doubles
+/// the size of the result, which limits the number of spill files.
 const EXACT_ROWS: u64 = 1024;
 
 /// The runtime state of a WITH query.

@@ -66,7 +66,8 @@ pub trait Environment: EvalContext {
         Ok(())
     }
 
-    /// Whether this statement has already written `key` (a second ON CONFLICT DO UPDATE or UPDATE of one row).
+    /// Whether this statement has already written `key`. This detects a second UPDATE or ON
+    /// CONFLICT DO UPDATE of the same row.
     fn written_by_statement(&self, key: &[u8]) -> bool;
 
     /// Whether a trigger or function that this statement called may have written `key`.
@@ -187,22 +188,24 @@ pub struct DeferredCheck {
     /// The referencing row's values of the key columns, in key order. Empty for an exclusion
     /// constraint, whose check reads the row.
     pub values: Row,
-    /// The key of one of the checked rows. The check is void if all checked rows have been deleted.
+    /// The key of one of the rows to check. `rows` says whether other rows are checked too. The
+    /// check passes if all rows to check have been deleted.
     pub row_key: Bytes,
     pub rows: CheckedRows,
     /// Set if this is a constraint trigger rather than a check.
     pub trigger: Option<Arc<DeferredTrigger>>,
 }
 
-/// Which of the rows that have the checked values must have a parent.
+/// The child rows that a foreign key check applies to, among those whose key columns equal
+/// [`DeferredCheck::values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRows {
     /// The row at [`DeferredCheck::row_key`].
     One,
     /// The rows that this transaction has written.
     Written,
-    /// All of them, because the parent was removed. Other transactions can still change the keys of
-    /// these rows.
+    /// Every child row with these values. Used when the parent row was removed. Other transactions
+    /// can still change the keys of these rows.
     All,
 }
 

@@ -68,7 +68,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// For expressions without subqueries: constants, checks, filters that run in storage.
+    /// Creates a scope without a statement context. It can evaluate only expressions without
+    /// subqueries, such as constants, CHECK constraints and filters that run in storage.
     pub fn detached(
         session: &'a dyn EvalContext,
         parameters: &'a [Datum],
@@ -329,7 +330,8 @@ fn test_null(value: &Datum, negated: bool) -> bool {
     }
 }
 
-/// AND (`decisive` false) and OR (`decisive` true).
+/// Evaluates AND or OR in three-valued logic. `decisive` is the operand value that determines the
+/// result: false for AND, true for OR.
 fn connect(parts: &[Expr], decisive: bool, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     let mut unknown = false;
     for part in parts {

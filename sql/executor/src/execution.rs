@@ -129,7 +129,8 @@ impl Execution {
         }
         self.finished = true;
         for (id, cte) in self.statement.ctes.iter().enumerate() {
-            // A modification runs to its end before it returns a row.
+            // Requesting the first chunk is enough, because a data-modifying query runs to
+            // completion before it returns a row.
             if cte.modifies {
                 self.context.cte_chunk(id, 0)?;
             }

@@ -1,7 +1,13 @@
 //! The interface through which a statement takes row and table locks.
 //!
-//! An optimistic transaction locks only for FOR UPDATE and FOR SHARE. A locking one also locks what it writes. Once a key is
-//! locked, the `latest` reads of [`Environment`] return its current value; other reads keep the statement's snapshot.
+//! An optimistic transaction takes locks only for FOR UPDATE and FOR SHARE. A transaction in
+//! locking mode also locks the keys that it writes. Once a key is locked, the `latest` reads of
+//! [`Environment`] (`get_latest` and `scan_latest`) return its current value; other reads keep the
+//! statement's snapshot.
+//!
+//! Under READ COMMITTED, a statement is retried at a later snapshot if a row that it locks has
+//! changed. The *candidates* are the rows that satisfied the statement's filter in its first run.
+//! The retry considers only these rows.
 
 use bytes::Bytes;
 use catalog::Relation;
@@ -32,20 +38,24 @@ pub enum OnDuplicate {
 pub trait Locks {
     fn locks_writes(&self) -> bool;
 
-    /// Whether `latest` reads see past the snapshot, as under READ COMMITTED. Otherwise a changed key is an error.
+    /// Whether `get_latest` and `scan_latest` can see commits after the snapshot, as under READ
+    /// COMMITTED. If they cannot, locking a key that has changed since the snapshot is an error.
     fn reads_latest(&self) -> bool;
 
     /// Locks rows that were read at the statement's snapshot, in order.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
-    /// Locks keys, in order. Returns whether earlier `latest` reads of them must be repeated.
+    /// Locks keys, in order. Returns `true` if the caller must repeat its earlier `get_latest` or
+    /// `scan_latest` reads of these keys.
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool>;
 
-    /// Locks an index entry of an already locked row. The row lock rules out a wait.
+    /// Locks an index entry of a row that is already locked. This never waits, because the
+    /// transaction holds the row lock.
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
-    /// Makes the conflict check of a locked row's index entry start at its `latest` read instead of
-    /// at the statement's start.
+    /// Records that an index entry of a locked row was just read with `get_latest`. The entry's
+    /// conflict check then covers the commits since that read, instead of those since the start of
+    /// the statement.
     fn note_entry_read(&self, key: &Bytes);
 
     /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may now differ.
@@ -61,18 +71,21 @@ pub trait Locks {
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
 
-    /// Whether the row qualified when the statement first ran; always true during that run.
+    /// Whether the row at `key` is a candidate: it satisfied the statement's filter in the first
+    /// run. Always true during the first run.
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
 
-    /// Records that an update moved a row to `key`, so that the row remains a candidate when
-    /// another transaction retries a statement.
+    /// Records that an update changed a row's key to `key`. If another transaction retries a
+    /// statement, it then still treats the row as a candidate, although its first run did not see
+    /// this key.
     fn note_new_key(&self, key: &Bytes);
 
     /// Marks that [`Locks::is_candidate`] has been called for every qualifying row. Without this
     /// call, the retry considers all rows.
     fn end_candidates(&self);
 
-    /// Whether the statement will run again, and this run collects the candidates.
+    /// Whether the statement will be retried and the current run is still collecting the candidate
+    /// rows for that retry.
     fn awaits_candidates(&self) -> bool;
 }
 
@@ -90,7 +103,7 @@ pub fn lock_relation(env: &dyn Environment, relation: &Relation, mode: Mode) -> 
     for_writes(env).map_or(Ok(()), |locks| locks.lock_relation(relation, mode))
 }
 
-/// As [`Locks::note_new_key`]. Optimistic transactions call it too.
+/// Calls [`Locks::note_new_key`], both in locking mode and in optimistic transactions.
 pub fn note_new_key(env: &dyn Environment, key: &Bytes) {
     if let Some(locks) = env.locks() {
         locks.note_new_key(key);

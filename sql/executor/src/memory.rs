@@ -18,8 +18,8 @@ pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 /// An operator spills above this size while the node is short of memory.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
 
-/// An operator spills above this size regardless of free memory. Unlimited except with tiny
-/// thresholds.
+/// An operator spills above this size even if memory is free. The size is unlimited unless the test
+/// setting `QUORATE_TINY_THRESHOLDS` lowers it.
 const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 
 /// The bytes held by one statement.
@@ -90,7 +90,8 @@ impl Reservation {
         self.lacks_memory() || self.is_forced_to_spill()
     }
 
-    /// Whether tiny thresholds force a spill. The threshold grows with each forced spill.
+    /// Whether this operator is above `OPERATOR_BYTES` and must spill, which happens only under the
+    /// test setting `QUORATE_TINY_THRESHOLDS`. That limit grows with each forced spill.
     pub fn is_forced_to_spill(&self) -> bool {
         let is_forced = self.bytes > self.account.operator_bytes();
         if is_forced {
@@ -109,8 +110,8 @@ impl Reservation {
         self.account.is_exhausted() && self.bytes > MINIMUM_OPERATOR_BYTES
     }
 
-    /// Whether memory is short and this operator alone uses twice the budget, the limit for state
-    /// that is hard or impossible to spill.
+    /// Whether memory is short and this operator alone uses more than twice the statement's budget.
+    /// This is the limit for operator state that is hard or impossible to spill.
     pub fn exceeds_hard_limit(&self) -> bool {
         self.lacks_memory() && self.bytes > self.account.budget.saturating_mul(2)
     }

@@ -240,7 +240,7 @@ fn index_range(
     let Some((low, high)) = bounds(range, row, scope)? else {
         return Ok(());
     };
-    // In a descending column the upper bound is where the keys start.
+    // In a descending column, the key range starts at the upper bound and ends at the lower bound.
     let (first, last) = if column.descending { (high, low) } else { (low, high) };
     for prefix in prefixes.into_iter().checked() {
         let start = first_key(&prefix, first.as_ref(), column)?;
@@ -282,7 +282,8 @@ fn first_key(prefix: &[u8], bound: Option<&BoundValue>, column: &KeyColumn) -> S
     Ok(match bound {
         Some((value, true)) => with_value(prefix, value, column)?.into(),
         Some((value, false)) => after(&with_value(prefix, value, column)?),
-        // Only the other end is bounded: NULLs do not satisfy it.
+        // This end of the range has no bound, but the other end has one, which NULL cannot satisfy.
+        // So start after the NULLs.
         None if column.nulls_first => after(&with_value(prefix, &Datum::Null, column)?),
         None => Bytes::copy_from_slice(prefix),
     })

@@ -16,7 +16,8 @@ pub fn stamp(env: &dyn Environment) -> u32 {
     transaction_stamp(env)
 }
 
-/// Whether the current transaction wrote this stored row. Rarely, another transaction has the same stamp.
+/// Whether the current transaction wrote this stored row, judging by its version stamp. A false
+/// positive is possible but rare, because two transactions can have the same stamp.
 pub fn is_own(env: &dyn Environment, value: &[u8]) -> SqlResult<bool> {
     Ok(RowView::new(value)?.stamp() == Some(stamp(env)))
 }

@@ -58,7 +58,8 @@ pub trait CatalogView {
         false
     }
 
-    /// The descriptors that the OIDs in bound definitions refer to. The default suits a view without such definitions.
+    /// The catalog descriptors that the OIDs in stored, bound definitions refer to. The default is
+    /// an empty catalog, which is enough for a `CatalogView` that has no such definitions.
     fn catalog_snapshot(&self) -> &Catalog {
         static EMPTY: LazyLock<Catalog> = LazyLock::new(Catalog::default);
         &EMPTY

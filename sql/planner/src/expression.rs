@@ -79,7 +79,8 @@ pub enum Expr {
         ty: SqlType,
     },
     Cast(Box<Cast>),
-    /// `operand IN (constants and expressions)`; all of the operand's type.
+    /// `operand IN (list)`. All items of the list have the operand's type, and need not be
+    /// constants.
     InList {
         operand: Box<Expr>,
         list: Arc<[Expr]>,
@@ -223,10 +224,11 @@ pub enum SubPlanKind {
     Array {
         element: Oid,
     },
-    /// `left op ANY/ALL (SELECT …)`: `tests` pairs each left expression with the function that compares it with the
-    /// subquery's column of the same position; several columns are row comparison by equality.
-    /// `hashable`: all functions are equalities that agree with `types::compare::hash`, and the plan takes no
-    /// parameters: the executor may build a hash table once.
+    /// `left op ANY/ALL (SELECT …)`. `tests[i]` is the function that compares `left[i]` with column
+    /// `i` of the subquery. With several columns, the rows are compared for equality.
+    ///
+    /// `hashable` is set if all tests are equalities that agree with `types::compare::hash` and the
+    /// plan takes no parameters. The executor may then build a hash table once.
     Quantified {
         left: Vec<Expr>,
         tests: Vec<FunctionRef>,

@@ -80,8 +80,8 @@ pub fn keeps_comparisons(cast: &Cast) -> bool {
         && is_padded(cast.ty) == is_padded(type_of(&cast.operand))
 }
 
-/// Converts the value to type `to`, if a cross-type operator would convert it so. The conversion
-/// never fails.
+/// Converts the value to type `to` in the way that a cross-type comparison operator would. Returns
+/// `None` if no operator makes this conversion. The returned expression never fails at run time.
 pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
     let (from, ty) = (type_of(value).oid, SqlType::new(to));
     if from == to {

@@ -10,13 +10,15 @@ use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::walk::type_of;
 
-/// `(value, must exist, table ids…)`: turns the handles in a `tid` or `tid[]` into row keys. The executor computes it.
+/// Converts the `ctid` handles that a client sent, in a `tid` or `tid[]`, to row keys. The
+/// arguments are the value, whether each row must exist, and the ids of the tables to search. The
+/// executor implements this function.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
 /// Returns its argument, so that any expression can appear in FROM.
 pub(crate) static IDENTITY: FunctionDef =
     define("value", FunctionBody::Scalar(|_, arguments| Ok(arguments[0].clone())));
-/// `(record, a NULL of each column's type…)`: returns the record, or fails if it does not match the
-/// column definition list.
+/// Returns its first argument, a record, or fails if the record does not match the column
+/// definition list. The other arguments describe that list: one NULL of each column's type.
 pub(crate) static CHECK_RECORD: FunctionDef =
     define("check_record", FunctionBody::TypedScalar(check_record));
 
@@ -26,15 +28,18 @@ pub(crate) static CURRENT_STAMP: FunctionDef = define(
     FunctionBody::Scalar(|session, _| Ok(Datum::Oid(transaction_stamp(session)))),
 );
 
-/// A date as operators compare it with a `timestamp`. Unlike the cast, it does not fail if it is out of range.
+/// Converts a date to `timestamp` in the way that comparison operators do. Unlike the cast, it does
+/// not fail for a date outside the range of `timestamp`.
 pub(crate) static AS_TIMESTAMP: FunctionDef =
     define("timestamp", FunctionBody::Scalar(as_timestamp));
-/// A date or `timestamp` as operators compare it with a `timestamptz`. It does not fail either.
+/// Converts a date or `timestamp` to `timestamptz` in the way that comparison operators do. Unlike
+/// the cast, it does not fail for a value that is out of range.
 pub(crate) static AS_TIMESTAMPTZ: FunctionDef =
     define("timestamptz", FunctionBody::Scalar(as_timestamptz));
 
-/// `(timestamptz, is_high)`: a lower bound on the `timestamp` values that are >= the argument, or
-/// with `is_high` an upper bound on those that are <= it.
+/// Takes a `timestamptz` and the flag `is_high`, and returns a `timestamp`. The result is a lower
+/// bound on the `timestamp` values that are >= the first argument. With `is_high`, it is an upper
+/// bound on the values that are <= the first argument.
 pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
     "timestamp_bound",
     FunctionBody::Scalar(|session, arguments| {
@@ -84,7 +89,9 @@ pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {
     stamp_of(&identity.to_le_bytes())
 }
 
-/// Stamps fit `integer`, which clients compare `xmin` with, and avoid the ids 0 to 2 that PostgreSQL reserves.
+/// Hashes bytes to a version stamp for `xmin`. A stamp fits in `integer`, because clients compare
+/// `xmin` with that type. It is never 0, 1 or 2, which PostgreSQL reserves as special transaction
+/// ids.
 pub fn stamp_of(bytes: &[u8]) -> u32 {
     ((types::tid::stable_hash(bytes) >> 33) as u32).max(3)
 }

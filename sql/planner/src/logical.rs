@@ -56,8 +56,8 @@ pub struct ColumnFacts {
 pub struct Columns {
     /// Tables whose `ctid` the statement names.
     pub addressed_tables: Vec<Oid>,
-    /// Marker columns that tell whether an outer join found a match, and that no whole-row
-    /// reference has used.
+    /// The marker columns that no whole-row reference has used so far. A marker column tells
+    /// whether an outer join found a match.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
@@ -556,15 +556,15 @@ pub struct BoundInsert {
     pub input: Logical,
     /// One per column of the row.
     pub columns: Vec<ColumnId>,
-    /// The first column id of the stored row (RETURNING, or the existing row in ON CONFLICT).
-    /// `proposed` is that of `excluded`.
+    /// The id of the first column of the stored row, which RETURNING reads and which is the
+    /// existing row in ON CONFLICT. `proposed` is the id of the first column of the EXCLUDED row.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,
     pub action: ConflictAction,
     pub returning: Option<BoundReturning>,
     pub view_checks: Vec<Check>,
-    /// Over the row as stored.
+    /// The row-level security checks. Their conditions refer to the columns of the `stored` row.
     pub policy_checks: Vec<PolicyCheck>,
 }
 
@@ -598,7 +598,8 @@ pub struct BoundMerge {
     /// The column that RETURNING's merge_action() reads.
     pub action: ColumnId,
     pub actions: Vec<(MergeMatch, Option<Expr>, BoundMergeAction)>,
-    /// Over the `new` columns, which stand for whichever row a check applies to.
+    /// The row-level security checks. Their conditions refer to the `new` columns, which stand for
+    /// whichever row a check applies to.
     pub policy_checks: Vec<PolicyCheck>,
     pub returning: Option<BoundReturning>,
 }

@@ -38,12 +38,13 @@ fn of_call(call: &WindowCall) -> Option<Lookahead> {
         "lag" => offset()?.saturating_neg(),
         "lead" => offset()?,
         "first_value" | "last_value" | "nth_value" => return of_frame(call),
-        // The others depend on the size of the partition.
+        // The other window functions, such as `ntile`, depend on the size of the whole partition.
         _ => return None,
     };
     let rows = usize::try_from(forward).unwrap_or(0);
-    // At the end of a partly read partition, `lead` evaluates its default for rows that do not need
-    // it, so the default must be trivial.
+    // Near the end of a partly read partition, `lead` evaluates its default argument for rows whose
+    // following rows exist but have not been read yet. That is harmless only if the default is a
+    // constant or a column.
     let is_plain = |value: &Expr| matches!(value, Expr::Constant { .. } | Expr::Column { .. });
     (rows == 0 || !call.ignore_nulls && call.arguments.get(2).is_none_or(is_plain))
         .then_some(Lookahead { rows, has_peers: false })

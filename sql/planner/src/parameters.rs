@@ -15,8 +15,8 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// The costs of a full scan and of a range scan above which replanning is cheap by comparison, if
-/// the scan filters by a parameter.
+/// A full scan that filters by a parameter and costs more than this makes replanning cheap by
+/// comparison. `COSTLY_RANGE_SCAN` is the same limit for a range scan.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value is unusually common if it matches `COMMON_FACTOR` times the average number of rows, and
@@ -171,7 +171,8 @@ fn add_common_values(scan: &Scan, catalog: &dyn CatalogView, found: &mut Vec<(us
     }
 }
 
-/// The parameter in a key, which may be converted to the key's type.
+/// The number of the first parameter in an index key value. The parameter may be nested in a
+/// conversion to the key's type.
 fn first_parameter(expr: &Expr) -> Option<usize> {
     if let Expr::Parameter { number, .. } = expr {
         return Some(*number);
@@ -260,7 +261,8 @@ fn parts(plan: &Plan) -> Parts<'_> {
             parts.inputs.push(input);
             for expr in expressions {
                 match expr {
-                    // A CASE may select a sort key, or which subquery runs.
+                    // The parameter values in a CASE can affect the plan: they may choose the sort
+                    // key, or which subquery runs.
                     Expr::Case { .. } => parts.deciding.push(expr),
                     _ => parts.others.push(expr),
                 }

@@ -16,7 +16,7 @@ use crate::walk;
 /// One partitioned table of a tree: the root, or a partition that is partitioned again.
 #[derive(Clone)]
 pub struct Level {
-    /// Over the root's columns.
+    /// The partition key expressions, which refer to the columns of the root table.
     pub key: Vec<Expr>,
     pub members: Arc<Members>,
 }
@@ -163,7 +163,9 @@ impl Keys<'_> {
                 let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
-                // Routing counts trailing blanks, so equal keys with different padding may be in any partition.
+                // Rows are routed to partitions by their key including trailing blanks. So keys
+                // that compare equal but are padded differently can be in any partition, and no
+                // partition can be pruned.
                 let is_scattered = is_padded && padded_to.is_none()
                     || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
                 if value.is_some() && is_scattered {
@@ -183,8 +185,10 @@ fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
     arms.map(Term::Either).into_iter().collect()
 }
 
-/// Rows are routed by the bytes of a `char(n)` key with its padding, which comparisons ignore. This gives a restriction on
-/// those bytes that every matching row satisfies. The two orders differ where a character sorts before the blank.
+/// Converts a restriction on a `char(n)` key to one on the padded bytes of the key, which every
+/// matching row satisfies. Rows are routed to partitions by those bytes, whereas comparisons ignore
+/// the padding. The two orders differ for characters that sort before the blank, so an upper bound
+/// with such a character gives `None`.
 fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
     for value in &mut restriction.values {
         let Datum::Text(text) = &*value else { continue };

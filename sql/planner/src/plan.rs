@@ -84,7 +84,8 @@ pub enum Operator {
     TopN {
         input: Box<Plan>,
         keys: Vec<SortKey>,
-        /// As for `Sort`. Reading ends with the group that has the last wanted row.
+        /// The number of leading keys by which the input is already ordered. Reading stops after
+        /// the presorted group that contains the last wanted row.
         presorted: usize,
         limit: Expr,
         offset: Option<Expr>,
@@ -182,8 +183,8 @@ pub struct Statement {
     pub routines: Vec<Oid>,
     /// Small, bounded work (point look-ups, short VALUES): may run on the connection's own task.
     pub is_trivial: bool,
-    /// The statement never waits and calls no user-defined function, so it may also run on that
-    /// task while it is quick.
+    /// Whether the statement never waits and calls no user-defined function. Such a statement may
+    /// also run on the connection's own task, as long as it finishes quickly.
     pub is_self_contained: bool,
 }
 
@@ -389,8 +390,9 @@ pub enum EqualTo {
     /// `= ANY (array)`: one look-up per distinct element, in the index's order.
     AnyOf(Expr),
     IsNull,
-    /// A skip scan over each distinct value of the column. If there are too many, the later
-    /// conditions are not applied.
+    /// A skip scan: one search for each distinct value of the column. If the column has too many
+    /// values, the scan reads all entries instead, without applying the conditions on later
+    /// columns.
     Each,
 }
 
@@ -455,7 +457,7 @@ pub struct NestedLoop {
     /// Evaluated over the left row, and passed to the right side before each of its runs (LATERAL,
     /// inner index lookups).
     pub parameters: Vec<(ExecParameter, Expr)>,
-    /// Over left ++ right.
+    /// The join condition, evaluated over the left row followed by the right row.
     pub condition: Option<Expr>,
 }
 
@@ -466,10 +468,12 @@ pub struct HashJoin {
     /// The build side.
     pub right: Plan,
     pub kind: JoinKind,
-    /// Over the left row and over the right row; pairwise of one type.
+    /// The hash keys, evaluated over the left row. `right_keys` are evaluated over the right row,
+    /// and corresponding keys have the same type.
     pub left_keys: Vec<Expr>,
     pub right_keys: Vec<Expr>,
-    /// Further condition over left ++ right.
+    /// The join condition other than the key equalities, evaluated over the left row followed by
+    /// the right row.
     pub condition: Option<Expr>,
 }
 
@@ -492,7 +496,8 @@ pub struct IndexJoin {
     /// The scan that runs for each left row. The values of its ranges are over the left row, and
     /// its filter is over its own columns.
     pub scan: Scan,
-    /// Further condition over left ++ scan columns.
+    /// The join condition that the scan does not cover, evaluated over the left row followed by the
+    /// scan's columns.
     pub condition: Option<Expr>,
 }
 
@@ -518,7 +523,7 @@ pub struct LockTarget {
 pub struct Target {
     pub relation: Arc<Relation>,
     pub checks: Vec<Check>,
-    /// Bound keys and predicates of expression and partial indexes, by position in `relation.indexes`; `None` for columns.
+    /// The bound keys and predicate of each index, by position in `relation.indexes`.
     pub indexes: Vec<TargetIndex>,
     pub outgoing: Vec<OutgoingKey>,
     pub incoming: Vec<IncomingKey>,
@@ -550,8 +555,8 @@ pub struct Exclusion {
     pub equal: usize,
     /// The only remaining column is ascending and holds ranges that must not overlap.
     pub is_ordered: bool,
-    /// The conflict test, over the index columns of one row ++ those of the other. `None` if equal
-    /// leading columns suffice.
+    /// Tests whether two rows conflict. It is evaluated over the index columns of one row followed
+    /// by those of the other. `None` if any two rows with equal leading columns conflict.
     pub condition: Option<Expr>,
     /// The positions of the index columns, in the order in which the constraint lists them.
     pub written: Vec<usize>,
@@ -570,7 +575,7 @@ pub fn deferrable_arbiter_error(constraint: &str) -> SqlError {
 
 /// The partitions of a table.
 pub struct Partitions {
-    /// Over the table's row.
+    /// The partition key expressions, evaluated over the table's row.
     pub key: Vec<Expr>,
     pub members: Arc<Members>,
     /// All leaf partitions, ordered by table id.
@@ -580,7 +585,7 @@ pub struct Partitions {
 /// A partition constraint: the row's key must route to `partition`.
 #[derive(Clone)]
 pub struct PartitionBound {
-    /// Over the row of the partition that is written to.
+    /// The partition key expressions, evaluated over the row of the partition that is written to.
     pub key: Vec<Expr>,
     pub members: Arc<Members>,
     pub partition: Oid,
@@ -658,9 +663,10 @@ pub struct Insert {
     /// defaults filled in.
     pub input: Plan,
     pub on_conflict: Option<OnConflict>,
-    /// Over the row as stored ++ its system columns.
+    /// Evaluated over the stored row followed by its system columns.
     pub returning: Option<Vec<Expr>>,
-    /// WITH CHECK OPTION: over the new row; fails with 44000, `name` is the view's.
+    /// The WITH CHECK OPTION conditions, evaluated over the new row. A violation fails with 44000.
+    /// The `name` of each check is the name of its view.
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
 }
@@ -675,7 +681,8 @@ pub struct OnConflict {
 #[derive(Clone)]
 pub enum ConflictAction {
     Nothing,
-    /// Expressions over existing row ++ proposed row.
+    /// ON CONFLICT DO UPDATE. Its expressions are evaluated over the existing row followed by the
+    /// proposed (EXCLUDED) row.
     Update {
         assignments: Vec<(usize, Expr)>,
         condition: Option<Expr>,
@@ -689,7 +696,7 @@ pub struct Update {
     pub input: Plan,
     /// Position in the row, and expression over the input row.
     pub assignments: Vec<(usize, Expr)>,
-    /// Over new row ++ input row ++ the new row's system columns.
+    /// Evaluated over the new row, followed by the input row and the new row's system columns.
     pub returning: Option<Vec<Expr>>,
     /// WITH CHECK OPTION conditions, over the new row.
     pub view_checks: Vec<Check>,
@@ -704,7 +711,7 @@ pub struct Delete {
     pub target: Target,
     /// As for [`Update`].
     pub input: Plan,
-    /// Over old row ++ input row.
+    /// Evaluated over the old row followed by the input row.
     pub returning: Option<Vec<Expr>>,
 }
 
@@ -715,14 +722,15 @@ pub struct Merge {
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// Over new or old row ++ input row ++ merge_action() text ++ the row's system columns.
+    /// Evaluated over the new row (the old one for DELETE), followed by the input row, the text of
+    /// `merge_action()` and the row's system columns.
     pub returning: Option<Vec<Expr>>,
 }
 
 #[derive(Clone)]
 pub struct MergeAction {
     pub matched: MergeMatch,
-    /// Over the input row.
+    /// The AND condition of the WHEN clause, evaluated over the input row.
     pub condition: Option<Expr>,
     pub action: MergeKind,
 }
@@ -735,7 +743,7 @@ pub enum MergeMatch {
 
 #[derive(Clone)]
 pub enum MergeKind {
-    /// Full row over the input row.
+    /// One expression for each column of the new row, evaluated over the input row.
     Insert(Vec<Expr>),
     Update(Vec<(usize, Expr)>),
     Delete,

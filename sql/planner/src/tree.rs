@@ -19,7 +19,8 @@ pub fn subquery_ids(expr: &Expr, found: &mut Vec<usize>) {
     walk::children(expr, &mut |child| subquery_ids(child, found));
 }
 
-/// Visits a node, then the subqueries and inputs that it has after the visit.
+/// Visits a node and then, recursively, its subqueries and inputs. If `visit` changes the node, the
+/// walk continues with the changed node's children.
 pub fn each_node(
     node: &mut Logical,
     subqueries: &mut Subqueries,

@@ -85,7 +85,7 @@ fn golden_errors() {
 
 /// A cascaded CHECK OPTION also checks the underlying views, innermost first.
 #[test]
-fn writes_through_a_view_carry_its_checks() {
+fn view_writes_include_check_option_conditions() {
     use planner::plan::Operator;
     let catalog = fake::Catalog::new();
     let names = |sql: &str| -> Vec<String> {

@@ -31,7 +31,7 @@ const COMPARISONS: [(Oid, Oid); 16] = [
 ];
 
 struct Searched {
-    /// Held so that no other array can have its address.
+    /// Keeps the array alive, so that its address cannot be reused by another array.
     array: Arc<Array>,
     searches: usize,
     set: Option<Arc<InSet>>,

@@ -42,7 +42,8 @@ struct HashedRows {
 
 pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Datum> {
     let address = Arc::as_ptr(&subplan.plan) as usize;
-    // One plan can appear in several expressions of different kinds.
+    // One plan can appear in subquery expressions of different kinds, so the cache key combines the
+    // plan's address with the kind.
     let slot = address ^ kind_number(&subplan.kind);
     let scope = context.scope();
     for (id, expression) in &subplan.parameters {

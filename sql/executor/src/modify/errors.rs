@@ -156,7 +156,8 @@ pub fn duplicate(
         names.push(name);
         texts.push(value_text(session, type_oid, value)?);
     }
-    // An expression may read any column.
+    // The key is shown only if the user may read its columns. An index expression may use any
+    // column, so it requires access to all of them.
     let is_shown = index.columns.iter().all(|column| match &column.key {
         IndexKey::Column(number) => session.may_read(relation.oid, *number),
         IndexKey::Expression { .. } => {

@@ -79,15 +79,16 @@ fn search_range(
             Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
         let mut key = lock.to_vec();
         key::encode_column(&Datum::Range(from.into()), &index.columns[exclusion.equal], &mut key)?;
-        // Without its upper bound, which is the last byte, the key sorts before all ranges with the
-        // same lower bound.
+        // The last byte encodes the absent upper bound. Without that byte, the key sorts before all
+        // ranges with the same lower bound.
         key.pop();
         Ok(key.into())
     };
     // Empty ranges and NULL conflict with nothing, and are left out.
     let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
-        // All non-empty ranges share the bytes that precede the lower bound.
+        // The new range has no upper bound, so search to the end of the non-empty ranges. Their
+        // keys all share the bytes that precede the lower bound.
         None => end_of(&start[..start.len() - 1])?,
         // Ranges that start after the new range ends cannot overlap it.
         Some(value) => {

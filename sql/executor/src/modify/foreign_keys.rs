@@ -135,8 +135,9 @@ impl EventQueue {
         Ok(())
     }
 
-    /// Whether the next queued change is the same change for another foreign key on the same
-    /// columns. The older of such keys acts first.
+    /// Whether the next queued change has the same old parent values as `change`, for a different
+    /// foreign key on the same child columns. In that case the foreign key that was created first
+    /// must act first.
     fn next_is_same_change(&self, change: &ParentChange) -> bool {
         self.changes.front().is_some_and(|next| {
             let (own, other) = (&change.key, &next.key);
@@ -351,11 +352,12 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     let Some(key) =
         target.outgoing.iter().find(|outgoing| outgoing.constraint.oid == check.constraint)
     else {
-        // The constraint was dropped since.
+        // The constraint was dropped after the check was queued.
         return Ok(());
     };
     let rows = (check.rows, &check.row_key);
-    // If the child row was deleted, locking its parent could wait or deadlock needlessly.
+    // Skip the check if the child row was deleted: locking its parent could wait or deadlock
+    // needlessly.
     if locking::for_writes(env).is_some()
         && children::is_obsolete(env, &target.relation, &key.columns, &check.values, rows)?
     {
@@ -364,7 +366,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     require_parent(env, &target.relation, key, &check.values, rows)
 }
 
-/// Fails if these values have no parent, and one of `rows` still has them.
+/// Fails if no parent row has the key `values` while one of the child `rows` still references that
+/// key.
 fn require_parent(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -377,7 +380,8 @@ fn require_parent(
     {
         return Ok(());
     }
-    // The parent may have been committed after the statement began, which no lock would reveal.
+    // Another transaction may have committed the parent row after this statement began, and locking
+    // does not reveal such a row. Look again at the latest commits before failing.
     if let Some(locks) = locking::for_writes(env)
         && locks.refresh_latest()?
         && mark_parent(env, child, key, values)?

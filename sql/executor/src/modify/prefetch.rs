@@ -8,7 +8,8 @@ use crate::environment::Environment;
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
-/// Local storage reads this many keys faster together than one by one.
+/// The minimum number of new rows for which keys are prefetched from local storage. From this
+/// number on, one batched read is faster than separate reads.
 const LOCAL_ROWS_MIN: Threshold = Threshold::new(64, 1..=4);
 
 /// Prefetches the unique keys of new rows. This is only a hint: triggers and generated columns may

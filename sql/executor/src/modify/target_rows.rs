@@ -24,9 +24,9 @@ impl<'a> TargetRows<'a> {
 
     /// Calls `change` with each row and its key.
     ///
-    /// When a statement is retried, it changes only the rows that qualified in both runs, as
-    /// PostgreSQL does. This also avoids a third run. The rule applies only if the filter depends
-    /// on nothing but the row's own values.
+    /// A statement that is retried under READ COMMITTED changes only the rows that satisfied its
+    /// filter in both runs, as PostgreSQL does. This also avoids a third run. The restriction
+    /// applies only if the filter depends on nothing but the row's own values.
     pub fn for_each(
         mut self,
         context: &Context,
@@ -50,7 +50,8 @@ impl<'a> TargetRows<'a> {
         };
         while let Some((rows, keys)) = self.next_batch(context, candidates)? {
             if let Err(error) = change_batch(rows, keys) {
-                // The retry also needs the candidates that this run has not reached.
+                // If the statement will be retried, read the remaining rows too, so that every row
+                // that satisfies the filter is recorded as a candidate for the retry.
                 while candidates.is_some_and(|locks| locks.awaits_candidates())
                     && self.next_batch(context, candidates)?.is_some()
                 {}

@@ -81,7 +81,7 @@ struct Group {
     rows: Vec<PendingRow>,
     /// The statement names this table. Statement triggers of its descendants do not fire.
     is_named: bool,
-    /// Its BEFORE STATEMENT triggers have fired.
+    /// Whether the table's BEFORE STATEMENT triggers for this event have fired.
     has_begun: bool,
 }
 
@@ -125,7 +125,8 @@ fn matching<'r>(
     before: bool,
     row: bool,
 ) -> impl Iterator<Item = &'r Trigger> {
-    // Row triggers of a partitioned table fire where the rows are: each partition has them too.
+    // A partitioned table fires no row triggers itself. Each partition has a copy of them, which
+    // fires for the partition's rows.
     let has_rows = !row || !relation.is_partitioned();
     relation.triggers.iter().filter(move |trigger| {
         has_rows
@@ -168,7 +169,8 @@ pub fn before_statement(
     Ok(())
 }
 
-/// The AFTER … FOR EACH ROW triggers that are to fire for a row. Their conditions see the database as it is now.
+/// Returns the AFTER ROW triggers that must fire for a changed row. Their WHEN conditions are
+/// evaluated now, not when the triggers fire.
 pub fn after_row(
     env: &dyn Environment,
     relation: &Arc<Relation>,
@@ -328,8 +330,9 @@ impl TriggerQueue {
         self.groups.len()
     }
 
-    /// Moves the statement's `own` groups, which start at `first`, behind those of its WITH
-    /// queries. Those finished earlier, so their triggers fire first.
+    /// Moves the groups that the statement itself registered (`own` of them, starting at position
+    /// `first`) behind the groups of its WITH queries. The WITH queries finished earlier, so their
+    /// triggers fire first.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);

@@ -30,11 +30,11 @@ use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
-/// The largest delta. Even 2^31 deltas committed during one transaction move a counter by at most
-/// 2^62.
+/// The largest amount that an update may add to a counter as a delta. Even if 2^31 other deltas
+/// commit during one transaction, they change the counter by at most 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
-/// The largest absolute counter value that still takes deltas. Another 2^62 cannot overflow a
-/// `bigint`.
+/// The largest absolute value of a counter that is still updated by deltas. This leaves room in a
+/// `bigint` for concurrent deltas that add up to 2^62.
 const MAXIMUM_COUNTER: u64 = 1 << 62;
 
 /// A target borrowed from the plan, or one looked up for a partition or child.
@@ -162,7 +162,8 @@ impl<'a> TableWriter<'a> {
         triggers::before_statement(self.env, relation, event, columns)
     }
 
-    /// Registers only the AFTER STATEMENT triggers, which fixes their order.
+    /// Registers the AFTER STATEMENT triggers of an event without firing its BEFORE STATEMENT
+    /// triggers. AFTER STATEMENT triggers fire in the order of registration.
     pub fn register_statement(&self, event: Event, columns: &[i16]) {
         self.events.borrow_mut().triggers.statement(&self.target.relation, event, columns);
     }
@@ -487,8 +488,10 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// PostgreSQL checks the foreign keys of a row that its transaction wrote before, even if they are unchanged. That matters
-    /// for a key that is NOT VALID, and for a row that moves: a pending check would find nothing under its old key.
+    /// Whether an update of the row at `key` must check its foreign keys even if their columns are
+    /// unchanged. PostgreSQL does so for a row that the same transaction wrote earlier. That
+    /// matters in two cases: a foreign key is NOT VALID, or the update changes the row's key
+    /// (`moves`), so that an already queued check would find no row under the old key.
     fn checks_unchanged_keys(&self, key: &[u8], moves: bool) -> SqlResult<bool> {
         if self.outgoing.iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);

@@ -69,9 +69,10 @@ impl<'a> Grouping<'a> {
         }
     }
 
-    /// Whether an error only marks its group as failed. That applies to the classes that input
-    /// values can cause: data exceptions, domain violations, unknown names and unsupported
-    /// arguments. Cancellation and lack of resources still fail the statement.
+    /// Whether `error` marks its group as failed instead of failing the statement. This applies to
+    /// the error classes that input values can cause: data exceptions, domain violations, unknown
+    /// names and unsupported arguments. Cancellation and lack of resources still fail the
+    /// statement.
     pub(super) fn marks(&self, error: &SqlError) -> bool {
         self.marks_failed_groups
             && matches!(error.sqlstate().get(..2), Some("22" | "23" | "3F" | "42" | "0A"))

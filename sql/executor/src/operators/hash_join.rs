@@ -35,7 +35,8 @@ pub struct HashJoinState {
     phase: Phase,
     probe: Probe,
     work: Vec<PartitionPair>,
-    /// For NOT IN, whose result depends on the entire right side.
+    /// Whether any right row has a NULL key. NOT IN needs this and `right_is_empty`, because its
+    /// result depends on the entire right side.
     right_has_null: bool,
     right_is_empty: bool,
     pending: std::vec::IntoIter<Row>,
@@ -217,7 +218,8 @@ impl HashJoinState {
         let mut output = Vec::new();
         loop {
             if output.is_empty() && self.pending.len() == BATCH_ROWS.get() {
-                // Collecting an untouched vector reuses its buffer.
+                // `pending` holds exactly one batch. Collecting a `vec::IntoIter` that has not been
+                // advanced reuses its buffer, so no rows are copied.
                 return Ok(Some(std::mem::take(&mut self.pending).collect()));
             }
             output.extend(self.pending.by_ref().take(BATCH_ROWS.get() - output.len()));
@@ -477,7 +479,8 @@ fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
         return None;
     }
     let columns = plain_columns(&join.left_keys)?;
-    // Rows with a NULL key have the hash 0, which only adds one false positive.
+    // Right rows with a NULL key are included with the hash 0. That is harmless: it only lets left
+    // keys with that hash pass as false positives.
     let hashes = table.rows.iter().map(|entry| entry.hash);
     Some(KeyFilter { keys: Arc::new(KeyBloomFilter::new(table.rows.len(), hashes)), columns })
 }

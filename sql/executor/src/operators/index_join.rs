@@ -14,9 +14,11 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, BatchSize, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
-/// A round ends early once its ranges have yielded this many entries.
+/// The join looks up one batch of left rows per round. A round ends early once its lookups have
+/// returned this many index entries.
 const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
-/// Entries that a semi- or anti-join with a condition reads for a left row before it looks for a match among them.
+/// The number of index entries that a semi- or anti-join with a condition first reads for a left
+/// row. It tests these entries for a match before it reads more.
 const FIRST_CANDIDATES: Threshold = Threshold::new(16, 1..=2);
 
 pub struct IndexJoinState {
@@ -230,9 +232,10 @@ impl Probe {
     }
 }
 
-/// Joins the round's rows; `rights` are grouped by their left row. The first left row may have
-/// matched in an earlier round, and the last may continue in the next. Also returns whether the
-/// last left row has matched.
+/// Joins the left rows of one round with the right rows found for them. `owners` holds the position
+/// of each right row's left row, in ascending order. The first left row may have matched in an
+/// earlier round, and the lookup for the last one may continue in the next round. Returns the
+/// joined rows, and whether the last left row has matched.
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,

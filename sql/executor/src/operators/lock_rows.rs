@@ -11,8 +11,8 @@ use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 pub struct LockRowsState {
     input: Input,
-    /// Doubles with each batch, so that a client that stops fetching early leaves most rows
-    /// unlocked.
+    /// The number of rows to lock in the next batch. It doubles with each batch, so that a client
+    /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
 }
 
@@ -90,8 +90,9 @@ fn mode_and_class(table: &LockTarget) -> (Mode, ConflictClass) {
     match table.strength {
         LockStrength::Update => (Mode::Update, ConflictClass::Exclusive),
         LockStrength::NoKeyUpdate => (Mode::NoKeyUpdate, ConflictClass::NonKeyUpdate),
-        // FOR SHARE uses the delta class, which conflicts with every write except deltas. A table
-        // with delta columns needs a stronger class.
+        // FOR SHARE normally uses the conflict class `Delta`, which conflicts with every write
+        // except counter deltas. On a table with delta columns it must conflict with deltas too, so
+        // it uses a stronger class.
         LockStrength::Share if table.relation.live_columns().any(|one| one.merges_deltas()) => {
             (Mode::Share, ConflictClass::NonKeyUpdate)
         }

@@ -13,9 +13,10 @@ use crate::context::{Context, internal};
 use crate::memory::{Reservation, datum_bytes, row_bytes};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
-/// Small, because a random access decodes a whole page.
+/// The size of a page on disk. Pages are small, because a random access decodes a whole page.
 const PAGE_BYTES: Threshold = Threshold::new(4 << 10, 16..=256);
-/// Enough for the path of a binary search and a few sequential readers.
+/// The number of decoded pages kept in memory: enough for the pages that one binary search visits
+/// and for a few sequential readers.
 const CACHED_PAGES: Threshold = Threshold::new(32, 1..=4);
 
 /// A value that a [`Paged`] list can store and spill.

@@ -24,7 +24,8 @@ use crate::evaluate::Scope;
 use crate::inspect::is_pushable;
 use crate::keys::{borrowed_keys, same};
 
-/// Shorter scans have no helpers.
+/// The minimum estimated number of input rows for partial aggregation. Shorter scans start no
+/// helper threads.
 const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;

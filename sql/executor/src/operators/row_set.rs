@@ -11,8 +11,8 @@ use crate::spill::SpillFile;
 
 /// The hash of every `SAMPLE_ROWS`th row of the list stays in memory, as a sparse index.
 const SAMPLE_ROWS: usize = 32;
-/// A run is at least the budget divided by this, even if other operators have exhausted the budget.
-/// That limits the number of files.
+/// The set spills a sorted run only once it holds the memory budget divided by this number, even if
+/// other operators have exhausted the budget. This limits the number of spill files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
 
 pub struct RowSetBuilder {

@@ -62,8 +62,8 @@ pub struct ScanState {
     held: Option<Reservation>,
     /// The search in an approximate index.
     search: Option<Search>,
-    /// The search has read all lists and found too few rows, so the rows that are in no list
-    /// follow.
+    /// Set once the vector search has read all lists of the index and found too few rows. The scan
+    /// then returns the rows that the index does not contain.
     is_beyond_lists: bool,
     /// Examined rows not yet reported to the statistics.
     unreported_rows: u64,

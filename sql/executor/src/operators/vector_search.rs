@@ -84,7 +84,9 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// Queues the lists by distance. The nearest ones are mandatory, and the others go to the end.
+    /// Queues the index's lists in order of their distance from `vector`. The nearest lists must be
+    /// read, and are queued with the other mandatory lists. The remaining lists go to the end of
+    /// the queue, and are read only if too few rows were found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {

@@ -29,7 +29,8 @@ pub struct WindowState {
     /// The rows of a partition, and each call's results for them.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
-    /// Set if prefixes are used: the calls' lookahead and the length of the next prefix.
+    /// Set if results are computed over growing prefixes of a partition instead of over the whole
+    /// partition. Holds the lookahead of the calls and the length of the next prefix.
     early: Option<(Lookahead, usize)>,
     prefix: Option<PartitionPrefix>,
 }

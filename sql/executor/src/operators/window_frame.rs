@@ -268,7 +268,8 @@ fn range_edge(
         return Ok(if following { last } else { first });
     };
     if is_nan(&bound) && !is_nan(key) {
-        // Infinity minus infinity: every number is within that distance. NaN sorts above them all.
+        // The bound is infinity minus infinity. Every number is within an infinite offset of the
+        // key, so the frame covers all keys except NaN, which sorts above all numbers.
         let edge = keys.partition_point(first..last, |key| is_nan(key) == partition.descending)?;
         let numbers = if partition.descending { edge..last } else { first..edge };
         return Ok(if is_start { numbers.start } else { numbers.end });

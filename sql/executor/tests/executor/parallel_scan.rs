@@ -204,8 +204,8 @@ fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) ->
 
 #[test]
 fn partial_aggregation_matches_serial_aggregation() {
-    // The divisors produce batches with few groups, with about the most that partial aggregation
-    // accepts, and with too many.
+    // The three divisors produce batches with few groups, batches with nearly as many groups as
+    // partial aggregation accepts, and batches with too many groups.
     for divisor in [1_000, 4, 1] {
         let columns = [("group", 1), ("other", 2), ("number", 3)]
             .map(|(name, at)| table_column(at, name, oid::INT4, true));

@@ -139,7 +139,8 @@ fn spilled_distinct_and_set_operations_match_in_memory() {
 #[test]
 fn top_n_matches_sort_with_limit() {
     let rows = random_rows(3_000, 2, 200);
-    // Many ties, in which the second column shows the order of the input.
+    // Sorting by the first column alone gives many ties. The second column then reveals whether
+    // tied rows keep their input order.
     let keys = || vec![ascending(0)];
     let env = MemoryEnv::new(LARGE);
     let sort =

@@ -43,7 +43,7 @@ fn expected(
                 _ => None,
             },
         };
-        // NULL keys are last: farther than any offset reaches.
+        // NULL keys sort last, and count as farther from any other key than any offset.
         let far = if key(place).is_none() { i64::MAX } else { i64::MIN };
         let is_null_peer =
             mode == FrameMode::Range && key(place).is_none() && key(current).is_none();

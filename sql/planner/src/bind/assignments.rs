@@ -95,8 +95,8 @@ pub(super) fn bind_assignments(
     if let (Some(through), Some(row)) = (through, &row) {
         require_view_writes(binder, through, row, Access::Update, &written);
     }
-    // The subqueries are evaluated with the first value. Later values read the results from the
-    // slots.
+    // Attach the multi-column subqueries to the first assigned value, which evaluates each of them
+    // once into its execution parameter slot. The later values read the results from these slots.
     if let Some((_, first)) = bound.first_mut() {
         for (slot, value) in subqueries {
             binder.nesting.add_node()?;

@@ -147,7 +147,8 @@ fn parse_literal(
     let evaluation = binder.catalog.evaluation();
     let read = match target.oid {
         oid::TEXT => Ok(value.clone()),
-        // Stored array constants write null elements as NULL.
+        // Array constants in stored definitions spell null elements as NULL, so parse them with
+        // default settings if the session has turned `array_nulls` off.
         ty if binder.origin.is_stored()
             && !evaluation.formats().array_nulls
             && types::builtin::element_of(ty).is_some() =>

@@ -33,8 +33,8 @@ pub enum CteKind {
         hidden: Vec<(String, SqlType)>,
         term: RecursiveTerm,
     },
-    /// A member of WITH RECURSIVE that is bound on first use. `visible` counts the names in scope,
-    /// up to the clause's last member.
+    /// A member of WITH RECURSIVE that is not bound yet, and will be on first use. `visible` is the
+    /// number of WITH queries in its scope, which includes all members of its own clause.
     Pending { table: Rc<ast::CommonTable>, levels: usize, visible: usize },
     /// A member of WITH RECURSIVE that is being bound. A reference to it is mutual recursion.
     InProgress { location: u32 },
@@ -97,8 +97,8 @@ fn bind_pending(binder: &mut Binder<'_>, position: usize) -> SqlResult<()> {
         return Ok(());
     };
     binder.ctes.set_kind(position, CteKind::InProgress { location: table.location });
-    // `levels` may exceed the depth, because binding an outer-level aggregate removes the inner
-    // levels.
+    // `levels` may exceed the current number of query levels, because binding an aggregate of an
+    // outer level removes the inner levels. `suspend` accepts that.
     let inner_levels = binder.scopes.suspend(levels);
     let inner_names = binder.ctes.suspend(visible);
     let written_row = std::mem::take(&mut binder.written_row);
@@ -160,7 +160,9 @@ fn bind_common_table(
         .map(|output| (output.name.clone(), binder.columns.facts[output.id].ty))
         .collect();
     apply_column_list(&mut columns, table)?;
-    // A query that references an enclosing working table must not be bound a second time.
+    // Inline a NOT MATERIALIZED query, unless it references the working table of an enclosing
+    // recursive query. Inlining binds the query again, which would count as a second reference to
+    // that table.
     if table.materialized == Some(false)
         && !recursive
         && binder.columns.working_uses.starts_with(&working_uses)

@@ -71,7 +71,8 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
 
 /// Makes `query` first fill the buffers of the WITH queries at positions `first` and later.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
-    // Barriers keep the optimizer from computing the array more than once, inside a join.
+    // The barriers keep the optimizer from merging this join with other joins, where the array
+    // could be computed more than once.
     let apart = |input: Logical| Logical::Barrier { input: Box::new(input) };
     for position in (first..ctes.count()).rev() {
         if let CteKind::Buffered(buffer) = ctes.kind(position) {

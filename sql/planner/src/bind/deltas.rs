@@ -36,7 +36,8 @@ pub fn delta_columns(update: &mut BoundUpdate) -> Vec<usize> {
     if !update.view_checks.is_empty() || !ignores_counters(&update.target, &counters) {
         return Vec::new();
     }
-    // `xmin` changes with the counters.
+    // `xmin` changes whenever a counter does, so an expression that reads `xmin` depends on the
+    // counters.
     let xmin = relation.columns.len() + 2;
     let depends = |expr: &Expr, first: ColumnId| {
         walk::has_subplan(expr)

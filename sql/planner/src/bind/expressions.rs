@@ -222,7 +222,8 @@ fn bind_type_cast(binder: &mut Binder<'_>, cast: &ast::TypeCast) -> SqlResult<Ex
     {
         return Ok(operand);
     }
-    // An invalid literal is reported at the literal, and a missing cast at the cast.
+    // An error in a literal points at the literal. An error for a cast that does not exist points
+    // at the cast expression.
     explicit_cast(binder, operand, target, location).map_err(|mut error| {
         if error.sqlstate() == sqlstate::CANNOT_COERCE {
             error.fields_mut().location = Some(cast.location);
@@ -334,8 +335,8 @@ fn bind_with_common_type(
     coerce_to_common_type(binder, bound, word, &locations)
 }
 
-/// Lets `build` use a value several times. Unless the value is trivial, it is evaluated once
-/// into a slot.
+/// Calls `build` with an expression for `value` that may be used several times. Unless the value is
+/// trivial, it is evaluated once into an execution parameter, and `build` receives that parameter.
 pub(super) fn evaluate_once(
     binder: &mut Binder<'_>,
     value: Expr,

@@ -38,8 +38,9 @@ pub struct Source {
     pub columns: Vec<ScopeColumn>,
 }
 
-/// Applies `ONLY`. A partitioned table has no rows of its own, and an inheritance parent is the
-/// first input.
+/// Applies `ONLY` to a scan by removing the descendant tables from its inputs. A partitioned table
+/// has no rows of its own, so no input remains. For an inheritance parent only the first input
+/// remains, which scans the parent.
 pub fn exclude_descendants(input: &mut Logical) {
     if let Logical::SetOperation(operation) = input
         && let Some(partitions) = &mut operation.partitions

@@ -23,8 +23,8 @@ use crate::walk::{self, type_of};
 pub struct Groups {
     pub keys: Vec<(ColumnId, Expr)>,
     pub sets: Vec<Vec<usize>>,
-    /// Only with grouping sets: for each output column named by alias or position, its position and
-    /// that of its key.
+    /// For each output column that GROUP BY names by alias or position: its position in the select
+    /// list, and the position of its key in `keys`. `None` without grouping sets.
     named: Option<Vec<(usize, usize)>>,
 }
 
@@ -176,8 +176,9 @@ fn bind_group_keys(
     Ok(vec![groups.keys.len() - 1])
 }
 
-/// Merges the set-returning calls from position `before` on with equal calls of the select
-/// list, so that each is evaluated once.
+/// Deduplicates the set-returning calls of the current level, so that each is evaluated once. A
+/// call at position `before` or later is dropped if it equals an earlier call from the select list.
+/// Returns `bound`, rewritten to use the earlier calls.
 pub(super) fn merge_set_calls(
     plan_columns: &Columns,
     scopes: &mut Scopes,

@@ -25,7 +25,8 @@ const TO_RECORD: [Oid; 4] = [3204, 3205, 3490, 3491];
 /// The functions in `POPULATE` and `TO_RECORD` that return a single row.
 const SINGLE: [Oid; 4] = [3960, 3209, 3204, 3490];
 
-/// Whether the fields of the result must be appended to the arguments.
+/// Whether the binder must pass the function an extra argument that describes the fields of its
+/// result row.
 pub fn takes_fields(function: Oid) -> bool {
     POPULATE.contains(&function)
 }
@@ -204,7 +205,7 @@ pub(super) fn bind_json_constructor(
         }
         "json_array" => match &json.query {
             Some(query) => {
-                // Binding it as a scalar subquery checks that it has one column.
+                // Binding the query as a scalar subquery checks that it has exactly one column.
                 if let Ok(scalar) = syntax::parse_expression(&format!("({query})")) {
                     has_jsonb = type_of(&bind_expr(binder, &scalar)?).oid == oid::JSONB;
                 }

@@ -25,7 +25,8 @@ pub(super) fn bind_in_list(binder: &mut Binder<'_>, list: &ast::InListExpr) -> S
     if items.len() == 1 || !items.iter().any(reads_column) || !walk::is_repeatable(&operand) {
         return compare_with_list(binder, operand, items, list);
     }
-    // As in PostgreSQL and in stored index predicates, members that read a column are compared one by one.
+    // List items that read a column are compared one by one, and the other items together.
+    // PostgreSQL does the same, and stored index predicates have this form.
     let (columns, constants): (Vec<_>, Vec<_>) =
         items.into_iter().zip(list.list.iter().cloned()).partition(|item| reads_column(&item.0));
     let mut tests = Vec::new();
@@ -123,7 +124,8 @@ fn build_in_list(
         values.push(coerce(binder, item, wanted, location_of(syntax))?);
     }
     if own != wanted {
-        // The operand was widened beyond the list's type, like an integer compared with `real`.
+        // The operator coerced the operand to a wider type than the list's, as when an integer is
+        // compared with `real`. Use that type for the list too.
         return build_in_list_as(binder, operand, values, own, list);
     }
     Ok(Expr::InList {

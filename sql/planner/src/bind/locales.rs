@@ -50,8 +50,9 @@ pub(super) fn text_search_key(catalog: &dyn CatalogView, value: Expr) -> Expr {
     }))
 }
 
-/// Rewrites an inequality of text search values to compare sort keys. Indexes and partitions
-/// order these values by their text, so they must not match the operator.
+/// Rewrites an inequality of `tsvector` or `tsquery` values as a comparison of their sort keys.
+/// Indexes and partitions order these values by their text, which differs from the operator's
+/// order, so the rewritten comparison must not be usable for index scans or pruning.
 pub(super) fn text_search_comparison(catalog: &dyn CatalogView, mut call: Call) -> Call {
     let of_bytes = match call.function.oid {
         3616 | 3662 => "bytealt",

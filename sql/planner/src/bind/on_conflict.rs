@@ -138,7 +138,7 @@ fn constraint_arbiter(
             format!("constraint \"{name}\" for table \"{}\" does not exist", relation.name);
         return Err(error(sqlstate::UNDEFINED_OBJECT, message, 0));
     };
-    // A conflict reveals the values of the constraint's columns.
+    // Require SELECT on the constraint's columns, because a conflict reveals their values.
     for column in &relation.indexes[position].columns {
         if let IndexKey::Column(number) = column.key {
             privileges.require_column(relation.oid, number);

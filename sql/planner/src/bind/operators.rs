@@ -218,8 +218,9 @@ pub(super) fn lookup_operator(
     let name = if name == "!=" { "<>" } else { name };
     let mut operators = binder.catalog.operators(written, name);
     operators.retain(|operator| pin.is_none_or(|pin| pin == operator.oid));
-    // Stored definitions qualify user-defined operators. One created later must not capture the
-    // implicit operator of an IN, CASE or NULLIF.
+    // A stored definition names every user-defined operator with its schema. So an unqualified
+    // operator, such as the implicit `=` of IN, CASE or NULLIF, must keep resolving to the built-in
+    // one, even if a matching user-defined operator was created later.
     if binder.origin.is_stored()
         && written.is_none()
         && !operators.is_empty()
@@ -282,7 +283,8 @@ fn compare_rows(
     for (index, (left, right)) in left.into_iter().zip(right).enumerate() {
         let (first, second) = places.fields.get(index).copied().unwrap_or((location, location));
         let places = OperandLocations { left: first, right: second, fields: &[] };
-        // Only the first pair is qualified: a stored pin would not fit pairs of other types.
+        // Only the first pair of fields uses the qualified operator name. In a stored definition
+        // that name includes the OID of one overload, which would not fit pairs of other types.
         let name = if index == 0 { name } else { QualifiedName::unqualified(name.name) };
         let compared = apply_scalar_operator(binder, name, Some(left), right, location, places)?;
         match (&operator, compared) {
@@ -369,7 +371,8 @@ fn distinct_pair(
         return Ok(if negated { Expr::And(tests) } else { Expr::Or(tests) });
     }
     for (one, other) in [(&left, &right), (&right, &left)] {
-        // A row of NULLs IS NULL, yet it is distinct from NULL.
+        // `x IS DISTINCT FROM NULL` becomes `x IS NOT NULL`, except for rows: a row whose fields
+        // are all NULL satisfies IS NULL, yet it is distinct from NULL.
         let is_row = type_of(one).oid == oid::RECORD || fields_of(binder.catalog, one).is_some();
         if super::expressions::is_null_constant(other) && !is_row {
             return Ok(Expr::IsNull { operand: Box::new(one.clone()), negated: !negated });
@@ -431,7 +434,9 @@ pub(super) fn bind_between(binder: &mut Binder<'_>, between: &ast::BetweenExpr) 
             _ => Expr::Or(tests),
         })
     };
-    // A row constructor is compared field by field, and plain comparisons can match an index.
+    // Repeat the operand in each comparison where possible, instead of evaluating it once. A row
+    // constructor must stay visible to be compared field by field, and plain comparisons can use an
+    // index.
     if constructor_fields(&operand).is_some() || crate::walk::is_repeatable(&operand) {
         compare(binder, operand)
     } else {

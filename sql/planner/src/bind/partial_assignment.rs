@@ -46,7 +46,8 @@ fn assign_to_part(
     };
     let container = domain_base(binder.catalog, ty);
     if container.oid != ty.oid {
-        // Of several assignments to one column, only the final result has to satisfy the domain.
+        // Drop the domain check of an earlier assignment to the same column: only the final value
+        // has to satisfy the domain.
         let base =
             if let Expr::DomainCheck(earlier) = &base { earlier.operand.clone() } else { base };
         let changed = assign_to_part(binder, base, container, steps, value, column, location)?;

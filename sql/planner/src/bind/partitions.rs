@@ -183,7 +183,8 @@ fn scan_partition(
             columns.push(id);
             continue;
         }
-        // Another session's ALTER TABLE does not reach this session's temporary child.
+        // A temporary child table can differ from its parent, because an ALTER TABLE of the parent
+        // in another session does not change it.
         let own = leaf.column(&column.name).filter(|own| own.type_oid == column.type_oid);
         let own = own.ok_or_else(|| {
             let message = format!(

@@ -7,8 +7,10 @@ use types::{Oid, SqlType, oid};
 use crate::expression::Expr;
 use crate::walk::type_of;
 
-/// Gives a call's result the record shape of its OUT parameters or polymorphic arguments. For
-/// functions that need field names, replaces `record` in `argument_types` by the argument's shape.
+/// Adds the shape of anonymous records (their field names and types) to a resolved call. The result
+/// gets its shape from the OUT parameters or the polymorphic arguments. If the function needs the
+/// field names of an argument, `record` in `argument_types` is replaced by an identifier of that
+/// argument's shape.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
     let function = &resolved.definition;
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {

@@ -33,7 +33,7 @@ pub struct RowLocks {
     clauses: Vec<ast::LockingClause>,
     /// Set if this query is a locked FROM item of another.
     inherited: Option<RowLock>,
-    /// The context at the start of the query.
+    /// The outer joins and set operations that enclose this query.
     enclosing: Enclosing,
     /// Names of the lockable FROM items bound so far.
     names: Vec<String>,
@@ -122,8 +122,9 @@ impl RowLocks {
         clauses.flat_map(|clause| clause.of.iter().map(|name| (keywords(clause.strength), name)))
     }
 
-    /// Adds the lock node, which belongs after ORDER BY and before LIMIT. A subquery without LIMIT or a clause of its own
-    /// leaves that to the outer query, so that rows which the outer query filters out stay unlocked.
+    /// Adds the lock node, which belongs after ORDER BY and before LIMIT. A subquery that has no
+    /// LIMIT, OFFSET or locking clause of its own adds no node. The outer query locks its rows
+    /// instead, so that the rows that the outer query filters out stay unlocked.
     pub fn apply(&mut self, input: Logical, query: &ast::Query) -> Logical {
         let is_limited = query.limit.is_some() || query.offset.is_some();
         if self.tables.is_empty() || (self.clauses.is_empty() && !is_limited) {

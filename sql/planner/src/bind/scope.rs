@@ -206,7 +206,8 @@ pub struct Level {
     pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
     /// Columns that `*` leaves out, such as those of CYCLE in a recursive term, with their qualifier.
     pub unlisted: Vec<(String, ScopeColumn)>,
-    /// For items without a row key on the nullable side of an outer join: a column that is NULL where they have no row.
+    /// Marker columns, by item name, for FROM items that are on the nullable side of an outer join
+    /// and have no row key. A marker is NULL if the join found no row of its item.
     pub presence_markers: Vec<(String, ColumnId)>,
 }
 

@@ -35,7 +35,8 @@ pub struct Target {
     pub name: String,
     pub expr: Expr,
     pub location: u32,
-    /// The SQL of an item with a subquery, if the query has GROUP BY or DISTINCT, which may repeat it.
+    /// The SQL text of the item, used to recognize the same expression in GROUP BY or DISTINCT. Set
+    /// only if the item contains a subquery and the query has one of these clauses.
     text: Option<String>,
 }
 
@@ -194,7 +195,8 @@ fn add_sort_and_limit(
     if limit.is_none() && offset.is_none() {
         return Ok(postponed.over(input));
     }
-    // Postponed items are also evaluated for rows that OFFSET skips. Without OFFSET, the limit
+    // Select-list items that were postponed past the sort must also be evaluated for the rows that
+    // OFFSET skips, so they go below the limit. Without OFFSET or set-returning calls, the limit
     // stays directly above the sort, which allows a top-N sort.
     let input = if offset.is_some() || postponed.has_sets() {
         std::mem::take(&mut postponed).over(input)
@@ -578,7 +580,8 @@ pub fn reject_select_into(query: &ast::Query) -> SqlResult<()> {
     Ok(())
 }
 
-/// The target with the same subquery as `expr`. Bound subqueries cannot be compared, so their SQL is.
+/// Returns the position of the select-list item that equals `expr`, if `expr` contains a subquery.
+/// Bound subqueries cannot be compared, so this compares the SQL text.
 pub fn repeated_target(expr: &ast::Expr, bound: &Expr, targets: &[Target]) -> Option<usize> {
     let text = walk::has_subplan(bound).then(|| expr.to_string())?;
     targets.iter().position(|target| target.text.as_ref() == Some(&text))

@@ -14,8 +14,9 @@ fn is_system_column(plan_columns: &Columns, id: ColumnId) -> bool {
     plan_columns.facts.get(id).is_some_and(|facts| facts.table != 0 && facts.attribute == 0)
 }
 
-/// Rewrites `xmin = pg_current_xact_id()::xid`, which tests whether this transaction wrote the
-/// row, to compare with the stamp that such rows have in `xmin`.
+/// Rewrites `xmin = pg_current_xact_id()::xid`, the usual test for whether this transaction wrote a
+/// row. Here `xmin` holds a version stamp, not a transaction id, so the id is replaced by the
+/// current transaction's stamp.
 pub(super) fn rewrite_xmin_comparison(plan_columns: &Columns, operands: &mut [Expr]) {
     let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && is_system_column(plan_columns, *index));
     if operands.iter().any(is_stamp) {

@@ -368,7 +368,7 @@ pub(super) fn reads_target(
         for (role, below) in through.steps() {
             binder.as_role(role, |binder| binder.privileges.require_rows(below));
         }
-        // Binding the views' queries records the columns.
+        // The result is unused: binding the views' queries records which columns need SELECT.
         bind_view_row(binder, through, first)?;
     }
     Ok(reads)

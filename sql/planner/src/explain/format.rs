@@ -84,7 +84,8 @@ fn text(
     }
     let actual = actuals.and_then(|actuals| actuals(node.plan?));
     let reads = actuals.and_then(|actuals| actuals(node.reader?));
-    // A node without a plan of its own (the inner scan of an index join) is counted in its parent.
+    // A node without a plan of its own, such as the inner scan of an index join, shows no run-time
+    // statistics. They are included in those of its parent.
     if actuals.is_some() && node.plan.is_some() {
         match actual {
             Some(actual) if actual.loops > 0 => {

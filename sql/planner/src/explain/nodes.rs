@@ -242,7 +242,8 @@ impl Writer {
         }
     }
 
-    /// The node of an operator with one input, whose outputs it starts with.
+    /// Builds the node of an operator with one input. Its output columns are initially those of the
+    /// input.
     fn above<'p>(&mut self, name: &str, plan: &'p Plan, input: &'p Plan) -> Node<'p> {
         over(name, plan, self.node(input))
     }

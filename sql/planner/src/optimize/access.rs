@@ -32,7 +32,8 @@ pub struct Access {
     /// The conditions that the ranges were derived from.
     pub consumed: Vec<Expr>,
     pub equal_columns: usize,
-    /// All columns of a unique index are equal to one value each.
+    /// Whether the conditions fix every column of a unique index to one value, so that at most one
+    /// row matches.
     pub unique: bool,
     /// The rows in the ranges, before the other conditions are applied.
     pub read: f64,
@@ -327,7 +328,7 @@ fn index_order(
         .collect()
 }
 
-/// Joins that an index join can do.
+/// Whether an index join supports this kind of join.
 pub fn index_joinable(kind: JoinKind) -> bool {
     matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti)
 }

@@ -29,7 +29,8 @@ pub(super) fn plan_groups(
     aggregation: Aggregation,
     need: &Need,
 ) -> SqlResult<Physical> {
-    // Without a row goal the groups keep the order of their keys, for which an index is more likely to exist.
+    // Use the parent's preferred order only if it wants just the first rows. Otherwise sort in the
+    // order of the GROUP BY keys, which an index is more likely to provide.
     let wanted = if need.limit.is_some() { &need.order[..] } else { &[] };
     let (order, serves) = input_order(planner, &aggregation, wanted).unwrap_or_default();
     let key_order: Vec<SortKey> = order.iter().map(|(_, key)| key.clone()).collect();

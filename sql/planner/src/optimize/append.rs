@@ -35,7 +35,9 @@ pub(super) fn plan_append(
         }
         planned.push((input, own, inner.order));
     }
-    // Under a limit, one sort of all rows keeps only the first ones, whereas each input's sort would keep all.
+    // Use a Merge Append only if few rows have to be sorted for it. Under a limit, one sort above
+    // the Append keeps only the first rows, whereas a sort of each input would keep all of its
+    // rows.
     let merges = !need.order.is_empty()
         && !planner.settings.is_reference
         && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);

@@ -59,7 +59,8 @@ fn swapped(operator: &str) -> Option<&'static str> {
     })
 }
 
-/// The cheapest combination of indexes. `plain` are the accesses without a bitmap, of which the first reads all rows.
+/// Returns the cheapest bitmap scan over a combination of indexes. `plain` holds the access paths
+/// without a bitmap, starting with the sequential scan.
 pub(super) fn bitmap_access(
     planner: &Planner<'_>,
     table: &Table,
@@ -77,8 +78,8 @@ pub(super) fn bitmap_access(
     let searches = plain
         .iter()
         .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
-    // Intersect B-trees only with statistics. A wrong guess could read all of one index
-    // although another is selective.
+    // Intersect B-tree indexes only if the table has statistics. With guessed selectivities, the
+    // scan could read all of one index although another index alone is selective.
     if found.len() + searches.clone().count() > 1
         && planner.statistics(table.relation.oid).is_some()
     {
@@ -114,7 +115,7 @@ pub(super) fn bitmap_access(
             sources.pop();
         }
     }
-    // One B-tree is read without a bitmap.
+    // A single B-tree index needs no bitmap: a plain index scan covers that case.
     let (total, index) =
         chosen.filter(|_| !matches!(sources[..], [BitmapSource::Ranges { .. }]))?;
     let consumed = recheck.clone();
@@ -312,7 +313,8 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
             EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
-            // Of the length classes that a range query reads, most are empty.
+            // A query on range values searches one key range for each class of range lengths. Most
+            // classes are empty, so each counts as a fraction of a lookup.
             EntryQuery::Between(..) => 0.25,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }

@@ -92,8 +92,8 @@ fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
         .then_some((position, truth == (kind == Comparison::Equal)))
 }
 
-/// Whether a boolean is computed by a test. For a stored one, `flag = true` is already the form
-/// that indexes, partitions and statistics use.
+/// Whether a boolean expression is computed by a test, such as a comparison. A boolean column is
+/// not: for it, `flag = true` is already the form that indexes, partitions and statistics use.
 fn is_predicate(value: &Expr) -> bool {
     matches!(value, Expr::Call(call) if operator_name(call.function.oid).is_some())
         || matches!(

@@ -41,7 +41,9 @@ const NULL_FOR_EMPTY_INPUT: &[&str] = &[
     "string_agg",
 ];
 
-/// Replaces correlated aggregates within an expression over `current`, which is joined with their groups.
+/// Decorrelates the aggregate subqueries in `expr`, an expression over the rows of `current`. For
+/// each one, `current` is joined with the grouped subquery, and `expr` is changed to read the
+/// joined result.
 pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
     match expr {
         // A subquery in a conditionally evaluated branch is not decorrelated.
@@ -97,7 +99,9 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
     Some(value)
 }
 
-/// A copy of the subquery's aggregation over the outer columns, and its value over the aggregates.
+/// Matches a correlated scalar subquery that is an aggregation below projections. Returns a copy of
+/// the aggregation with its parameters replaced by the outer columns, and the subquery's result as
+/// an expression over the aggregates.
 fn plain_aggregate(
     plan: &SubPlan,
     is_outer: &dyn Fn(ColumnId) -> bool,
@@ -166,8 +170,9 @@ fn group_by(
             .into_iter()
             .position(|(inner, outer)| is_correlation(inner, outer))?;
         let inner = &call.arguments[side];
-        // The original subquery also computes the key for all rows, but only if no other condition
-        // precedes it.
+        // Grouping evaluates the key for all inner rows. If the key may fail, that is allowed only
+        // if the original subquery evaluates it for all rows too, which requires that no other
+        // condition precedes it.
         if may_fail(inner)
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {
@@ -186,8 +191,9 @@ fn group_by(
     Some(on)
 }
 
-/// Makes the aggregation mark the groups that fail, if any can. Returns `None` if an error could
-/// belong to no group, or could not be recovered from.
+/// If evaluating the aggregation may raise an error, makes it mark the affected group as failed
+/// instead. Returns `None` if an error could occur outside any group, or if the statement could not
+/// continue after it.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
@@ -237,7 +243,8 @@ fn in_one_family(equality: &Call) -> Option<Call> {
     })
 }
 
-/// Whether an index of the column's table starts with it.
+/// Whether `column` is the first column of an index on its table. Partial, inverted and vector
+/// indexes do not count.
 fn has_index(node: &Logical, column: ColumnId) -> bool {
     match node {
         Logical::Table(table) => {

@@ -43,8 +43,9 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    // A term that may fail stays behind those that protect it in the branches. An equality is repeated after the OR,
-    // where it can still be a join or index key.
+    // A common term that may fail is factored out only if all terms before it are, because those
+    // terms may guard it. Otherwise it stays in the branches. If it is an equality, it is also
+    // repeated after the OR, where it can still be a join or index key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {

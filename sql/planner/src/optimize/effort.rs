@@ -1,7 +1,8 @@
-//! Decides which statements may run on their connection's own thread.
+//! Decides which statements may run directly on the thread that serves their connection.
 //!
-//! Other connections share that thread, and the session cannot serve a function's SET, DDL or cursor while the thread is busy. So
-//! such a statement must not wait, and must not call a user-defined function anywhere, including in constraints and indexes.
+//! Other connections share that thread, so such a statement must not wait. It also must not call a
+//! user-defined function anywhere, including in constraints and indexes: a function may run SET,
+//! DDL or cursor commands, which the session cannot serve while the thread is busy.
 
 use functions::{FunctionBody, FunctionDef, Volatility};
 use types::Datum;
@@ -150,8 +151,8 @@ pub fn is_unique_lookup(scan: &Scan) -> bool {
         })
 }
 
-/// The effort of reading the first few rows. `None` unless the plan yields every row that it reads,
-/// apart from locked ones.
+/// The effort of reading the first few rows of a plan. Returns `None` if the plan may discard rows
+/// that it reads, other than by skipping locked rows.
 fn of_first_rows(plan: &Plan) -> Option<Effort> {
     match &plan.operator {
         Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),

@@ -11,8 +11,8 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
-/// Replaces each equality of `on` whose one column has a `known` value by a condition on the other
-/// `side`, which is added to `conditions`.
+/// For each equality `a = b` in `on` where `a` has a `known` value and `b` is a column of `side`:
+/// removes the equality from `on`, and adds `b = value` to `conditions`.
 pub fn transfer(
     on: &mut Vec<Expr>,
     known: &dyn Fn(ColumnId) -> Option<Expr>,
@@ -49,7 +49,7 @@ fn column_in(operand: &Expr) -> Option<&Expr> {
     Some(super::selectivity::stripped(operand)).filter(|one| matches!(one, Expr::Column { .. }))
 }
 
-/// The term that equates the column with one value for all rows.
+/// Finds a term `column = value`, where the value is the same for all rows.
 pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
     let is_column = |operand: &Expr| super::selectivity::as_column(operand) == Some(column);
     let is_value = |operand: &Expr| {

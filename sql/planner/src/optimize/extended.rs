@@ -143,8 +143,9 @@ fn decisive<'v>(
     sum
 }
 
-/// The selectivity within the MCV list, plus the independent estimate for the other rows, which is
-/// capped at their share.
+/// Adds the selectivity within the MCV list to an estimate for the rows outside the list. That
+/// estimate assumes independent columns, and is capped at the fraction of rows that the list does
+/// not cover.
 fn combined(mcv: f64, independent_mcv: f64, total: f64, simple: f64) -> f64 {
     let other = (simple - independent_mcv).clamp(0.0, 1.0).min((1.0 - total).max(0.0));
     (mcv + other).clamp(0.0, 1.0)
@@ -306,8 +307,9 @@ impl Estimator<'_> {
                 kept.iter().find(|known| known.0 == *column).map_or(1.0, |known| known.1)
             };
             let (first, second) = (from.iter().map(of).product::<f64>(), of(to));
-            // P(to | from). Where the dependency holds, `to` keeps at least the rows that `from`
-            // keeps.
+            // Estimate P(to | from) for the rows in which the dependency holds. The condition on
+            // `to` then keeps the rows that the conditions on `from` keep, as far as its own
+            // selectivity allows.
             let implied = if first <= second { 1.0 } else { second / first };
             let conditional = degree * implied + (1.0 - degree) * second;
             kept.iter_mut().filter(|known| known.0 == *to).for_each(|known| known.1 = conditional);

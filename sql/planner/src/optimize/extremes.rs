@@ -17,8 +17,9 @@ use crate::logical::{Aggregation, Limit, Logical};
 use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
 use crate::{families, tree, walk};
 
-/// One single-row probe for each aggregate, if all of them are minima or maxima and the probes
-/// are cheaper than a scan.
+/// Splits an aggregation into one aggregation per call, each of which reads only the first row in
+/// index order. Returns `None` unless all calls are minima or maxima and these reads are cheaper
+/// than a scan.
 pub(super) fn extreme_probes(
     planner: &mut Planner<'_>,
     whole: &mut Aggregation,

@@ -17,7 +17,7 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
-/// As [`may_fail_for`], apart from sums, differences and products of integers that overflow.
+/// As [`may_fail_for`], but ignores the overflow of integer `+`, `-` and `*`.
 pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     let is_integer = |ty: &types::Oid| matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8);
     let only_overflows = |part: &Expr| {

@@ -104,7 +104,8 @@ impl Planner<'_> {
                 return Ok(());
             }
             Expr::SubPlan(plan) => {
-                // The executor runs a plan without parameters once, so all copies of the expression have one value.
+                // Reuse the plan of a subquery without parameters. The executor runs such a plan
+                // once, so all copies of the expression get the same value.
                 if let Operator::CteScan { id } = plan.plan.operator
                     && let Some(known) =
                         self.init_plans.0.get(&id).filter(|_| plan.parameters.is_empty())
@@ -127,7 +128,8 @@ impl Planner<'_> {
                     if plan.parameters.is_empty() {
                         self.init_plans.0.insert(id, Arc::clone(&plan.plan));
                     }
-                    // With parameters, each copy of the expression has its own plan.
+                    // Put the logical subquery back: if it has parameters, each copy of the
+                    // expression is planned separately.
                     self.columns.subqueries[id] = Some(crate::logical::Subquery {
                         input: backup,
                         columns: subquery.columns,
@@ -170,8 +172,9 @@ impl Planner<'_> {
     }
 }
 
-/// Whether selecting `wanted` out of `from` keeps the number of volatile function calls. A subquery
-/// may contain such calls.
+/// Whether a projection that selects the columns `wanted` can be merged with the projection `from`
+/// below it. Merging must not change how often volatile functions are called, and a subquery may
+/// contain such calls.
 fn can_pick(wanted: &[Expr], from: &[Expr]) -> bool {
     let times = |position: usize| {
         let is_it = |expr: &&Expr| matches!(expr, Expr::Column { index, .. } if *index == position);

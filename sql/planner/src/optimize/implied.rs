@@ -1,10 +1,11 @@
-//! Whether the conditions of a query imply those of a partial index, so that every wanted row has an entry in it.
+//! Proves that the conditions of a query imply the predicate of a partial index, so that the index
+//! has an entry for every row that the query needs.
 //!
 //! `term` implies `condition` if `condition` is TRUE wherever `term` is TRUE; FALSE and NULL do not
-//! matter. The rules are those of PostgreSQL's predicate prover (`predtest.c`): the structure of
-//! AND, OR and lists, comparisons of one expression with constants, and that a strict operator
-//! which yields TRUE had no NULL operand. The proof is conservative: a missed implication costs an
-//! index, never a row.
+//! matter. The rules are those of PostgreSQL's predicate prover (`predtest.c`). They use the
+//! structure of AND, OR and lists, comparisons of one expression with constants, and the fact that
+//! a strict operator which yields TRUE had no NULL operand. The prover is conservative: if it
+//! misses an implication, the index is not used, but the result is still correct.
 
 use std::cmp::Ordering;
 
@@ -140,7 +141,8 @@ fn elements(array: &Expr) -> Option<Vec<(&Datum, Oid)>> {
     }
 }
 
-/// Types of one family. Rows are left out, because one that equals a constant may still be `NULL` by its fields.
+/// Whether both types belong to one built-in type family. Row types are excluded, because a row
+/// that equals a constant can still satisfy IS NULL, which tests its fields.
 fn comparable(left: Oid, right: Oid) -> bool {
     Family::of(left) == Family::of(right) && left < oid::FIRST_USER_OID && left != oid::RECORD
 }

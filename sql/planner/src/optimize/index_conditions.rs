@@ -26,7 +26,7 @@ pub enum Condition<'e> {
 pub enum KeyConstraint {
     Equal(EqualTo),
     NotNull,
-    /// The flag tells whether all keys between the bounds satisfy the condition.
+    /// A lower bound, an upper bound, and whether all keys between them satisfy the condition.
     Between(Option<Bound>, Option<Bound>, bool),
 }
 
@@ -71,7 +71,7 @@ fn value_of_type(catalog: &dyn CatalogView, value: &Expr, ty: Oid) -> Option<Exp
     let source = type_of(value).oid;
     let constant = match (value, Family::of(source), Family::of(ty)) {
         (Expr::Constant { value, .. }, Family::Text, Family::Text) => value.clone(),
-        // A constant may also become narrower, if it fits.
+        // An integer constant may also be converted to a narrower integer type, if its value fits.
         (Expr::Constant { value, .. }, Family::Integer, Family::Integer) => {
             let path = find_cast(catalog.types(), source, ty, CastContext::Assignment)?;
             apply_cast(catalog.evaluation(), &path, value, -1, false).ok()?
@@ -138,8 +138,8 @@ pub(super) fn key_constraint(
             }
             any_of(catalog, list, searched_type(key, operand), key)
         }
-        // A list of wider integers casts the column, but all integer types have the same key
-        // encoding.
+        // An IN list of wider integers makes the binder cast the column. The index is still usable,
+        // because all integer types have the same key encoding.
         Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
             let wide = type_of(operand).oid;
             let fits = Family::of_operator(equal).is_some()
@@ -348,8 +348,8 @@ fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyC
     })
 }
 
-/// The type of the search values: the key's own, or the type as which the operator compares it,
-/// such as a domain's base type.
+/// The type that search values must have. It is the key's type, unless the operator compares the
+/// key as a type of another family, such as a domain's base type.
 fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     let compared = type_of(operand).oid;
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }

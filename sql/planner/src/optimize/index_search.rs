@@ -23,7 +23,8 @@ const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 pub struct IndexSearch {
     /// Empty for a full index scan.
     pub ranges: Vec<IndexRange>,
-    /// For each term, whether the ranges depend on it, and whether all their rows satisfy it.
+    /// For each term, whether the ranges were derived from it. `guaranteed` tells for each term
+    /// whether all rows in the ranges satisfy it.
     pub used: Vec<bool>,
     pub guaranteed: Vec<bool>,
     /// Leading columns that have one value, or only NULL, in all rows that satisfy the terms.
@@ -47,15 +48,16 @@ pub struct TableIndex<'a> {
     pub rows: f64,
 }
 
-/// One range, with a flag for each condition as in [`IndexSearch`].
+/// One index range. For each condition, `used` tells whether the range was derived from it, and
+/// `exact` whether all rows in the range satisfy it.
 struct Matched {
     range: IndexRange,
     used: Vec<bool>,
     exact: Vec<bool>,
 }
 
-/// All searches of the index. The first is the range of the leading columns, even if they have
-/// no condition.
+/// Returns all ways to search the index. The first is always the plain range over the leading
+/// columns, which is a full index scan if they have no condition.
 pub(super) fn index_searches(
     planner: &Planner<'_>,
     of: TableIndex<'_>,
@@ -184,8 +186,8 @@ fn alternatives(
     Some(search)
 }
 
-/// A skip scan over the fewest columns that make one more condition usable, if those columns
-/// have few values.
+/// Returns a skip scan that skips as few columns as are needed to make another condition usable.
+/// Returns `None` if the skipped columns have too many distinct values.
 fn skip_scan(
     planner: &Planner<'_>,
     of: TableIndex<'_>,
@@ -214,8 +216,8 @@ fn skip_scan(
 }
 
 impl Matched {
-    /// Adds range bounds. Of several bounds on one side the scan uses the tightest, and their
-    /// conditions stay in its filter.
+    /// Adds lower and upper bounds to the range. If several conditions bound the same end, the
+    /// range uses the tightest bound, and all of these conditions stay in the scan's filter.
     fn add_bounds(&mut self, uses: Vec<(usize, KeyConstraint)>) {
         let range = &mut self.range;
         // The conditions that the lower and the upper bound come from.

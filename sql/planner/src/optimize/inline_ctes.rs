@@ -10,7 +10,8 @@ pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     if ctes.is_empty() {
         return;
     }
-    // A query reads only queries with lower ids, so a count is final when the loop reaches it.
+    // The number of references to each WITH query. A WITH query reads only those with lower ids, so
+    // its count is final when the descending loop below reaches it.
     let mut reads = vec![0_usize; ctes.len()];
     let count = |node: &Logical, reads: &mut [usize]| {
         if let Logical::Cte { id, .. } = node {

@@ -21,13 +21,14 @@ pub const RESTART_COST: f64 = 1.0;
 /// A right side with the keys pushed into it.
 pub struct ParameterizedSide {
     pub right: Logical,
-    /// Over the left row.
+    /// The execution parameters of `right`, each with its value as an expression over the left row.
     pub parameters: Vec<(ExecParameter, Expr)>,
     /// The join's other conditions.
     pub on: Vec<Expr>,
 }
 
-/// If the term equates a column of `side` with a value from outside it: the column, and the position of the value.
+/// Matches a term that equates a column of `side` with a value from outside `side`. Returns the
+/// column, and which operand (0 or 1) is the value.
 pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     if walk::is_volatile(term) || walk::has_subplan(term) {

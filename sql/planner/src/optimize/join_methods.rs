@@ -31,10 +31,11 @@ struct Pair {
     is_lateral: bool,
     /// The right side runs once per left row, with its outer references as parameters.
     is_parameterized: bool,
-    /// The left rows that the row goal needs, if the left side can stop early. It may be less than
-    /// one, if a row has many matches.
+    /// The estimated number of left rows needed to produce the rows that the parent wants, if the
+    /// left side can stop early. It can be less than one if a left row has many matches.
     left_goal: Option<f64>,
-    /// The row goal holds only if the join keeps the order of its left side.
+    /// Whether `left_goal` applies only if the join keeps the order of its left side, because the
+    /// parent wants its first rows in that order.
     keeps_order: bool,
 }
 
@@ -110,7 +111,8 @@ impl Pair {
         free_columns(&mut right, &mut free);
         let is_lateral = free.iter().any(|id| left.makes(*id));
         let is_reference = planner.settings.is_reference;
-        // Only the left side of a join keeps its order and can drive lookups in the other.
+        // Turn a right join into a left join where that helps: a join can keep the order of only
+        // its left side, and only left rows can drive index lookups in the other side.
         if kind == JoinKind::Right
             && !is_lateral
             && !is_reference
@@ -124,8 +126,9 @@ impl Pair {
             free.clear();
             free_columns(&mut right, &mut free);
         }
-        // References to an enclosing join are passed like those to the left side. A right or full
-        // join reads its right side only once, so there the enclosing join passes them itself.
+        // The right side may reference columns of an enclosing join. This join passes them as
+        // parameters, like references to its own left side. The exception is a right or full join,
+        // which reads its right side only once: there the enclosing join passes the values.
         let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
@@ -223,8 +226,8 @@ impl Pair {
         (starts_sooner || is_cheaper).then_some((by_index, scan_rows))
     }
 
-    /// The right side with the join's conditions pushed into it, if running that for each left row
-    /// beats reading it once.
+    /// Plans the right side with the join's conditions pushed into it, to run once per left row.
+    /// Returns `None` unless that is cheaper than reading the whole right side once.
     fn keyed_plan(
         &self,
         planner: &mut Planner<'_>,
@@ -284,8 +287,9 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop meets the row goal sooner than a hash join. A hash join that spills
-    /// loses the order of its left side, so all of that side would be read and sorted.
+    /// Whether a nested loop produces the first rows that the parent wants more cheaply than a hash
+    /// join. A hash join loses the order of its left side if it spills, so it would have to read
+    /// that whole side and sort the result.
     fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
@@ -344,7 +348,8 @@ impl Pair {
             + right.plan.estimate.total_cost
             + rows * planner.settings.cpu_row;
         let estimate = Estimate { startup_cost, total_cost, rows, width: 0 };
-        // Right rows without a match have NULL keys on the left, anywhere in the result.
+        // A right or full join does not keep the left order: its unmatched right rows have NULL in
+        // the left columns, and can appear anywhere in the result.
         let order = if keeps_right(kind) { Vec::new() } else { left.order };
         let node = MergeJoin {
             left: left.plan,

@@ -91,7 +91,8 @@ struct Leaf {
     /// The rows before filtering, if the input is a table.
     all_rows: f64,
     cost: f64,
-    /// The inputs that must come first: those that it refers to (LATERAL), or that it filters.
+    /// The set of inputs that must be joined before this one: those that it references (LATERAL),
+    /// or, for the right side of a semi- or anti-join, those whose rows it filters.
     depends: u64,
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
@@ -160,7 +161,8 @@ pub struct Classes {
 }
 
 impl Classes {
-    /// The classes of a cluster; adds the equalities that follow from others to its terms.
+    /// Computes the equivalence classes of a group of inner joins, and adds to `terms` the
+    /// equalities that follow by transitivity.
     pub fn of(planner: &Planner<'_>, leaves: &[Logical], terms: &mut Vec<Expr>) -> Classes {
         let mut sets: Vec<Vec<ColumnId>> = Vec::new();
         let mut samples: Vec<(ColumnId, ColumnId, Call)> = Vec::new();
@@ -171,7 +173,8 @@ impl Classes {
             samples.push((a, b, call.clone()));
             unite(&mut sets, a, b);
         }
-        // A class with two columns of one input keeps its equalities as written.
+        // Drop a class that contains two columns of the same input, so that its equalities stay as
+        // they were written.
         sets.retain(|set| {
             leaves.iter().all(|leaf| set.iter().filter(|id| leaf.makes(**id)).count() <= 1)
                 && set.iter().all(|id| leaves.iter().any(|leaf| leaf.makes(*id)))
@@ -215,8 +218,10 @@ impl Classes {
         self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
     }
 
-    /// Of the terms that join one more input, those that do not follow from the terms kept so far. Being in one class is
-    /// not enough: no equality is added between columns of different types, so these may not have been compared yet.
+    /// Takes the conditions `on` of the next join, and removes the equalities that follow from the
+    /// conditions kept so far. Belonging to one equivalence class does not make an equality
+    /// redundant: no implied equality is added between columns of different types, so the two
+    /// columns may not have been compared yet.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
         on.retain(|term| match (self.place(term), equal_columns(term)) {
             (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
@@ -600,7 +605,9 @@ pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[
     planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
 }
 
-/// A test for the NULLs of a left join keeps what an anti-join would, even if the table's own column has none.
+/// A lower bound on the fraction of rows that the conditions keep. `IS NULL` on a column of a left
+/// join's right side keeps the unmatched rows, as an anti-join would, even if the table has no
+/// NULLs in that column.
 pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
     let Logical::Join(join) = input else { return 0.0 };
     let is_unmatched = |term: &Expr| {
@@ -767,7 +774,8 @@ mod tests {
         // The first column alone leaves a tenth of the rows.
         let tenth = Some(lookup_cost(false, true, 100_000.0));
         assert_eq!(lookup(None).cost(0b01, 1_000_000.0), tenth);
-        // Without its first column the index is unusable, and a constant alone is no join lookup.
+        // The index is unusable without a value for its first column. A search by a constant alone,
+        // without a join key, does not count as a lookup.
         assert_eq!(lookup(None).cost(0b10, 1_000_000.0), None);
         assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0), None);
     }

@@ -95,7 +95,8 @@ fn is_filter(join: &Join) -> bool {
     kind && free.is_empty()
 }
 
-/// Whether the join filters a tree of inner joins, into which it could move.
+/// Whether `join` is a semi- or anti-join above a tree of inner joins, so that it can be reordered
+/// with them.
 fn filters_cluster(join: &Join) -> bool {
     let mut below = join;
     while is_filter(below) {

@@ -142,15 +142,16 @@ pub(super) fn plan_set_operation(
     Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
-/// Whether rows that tie in `ties` also tie in `sorted`. The sort may be a subquery's, with further keys.
+/// Whether rows that are equal in the WITH TIES keys `ties` are also equal in the sort keys
+/// `sorted`. They may not be if the sort belongs to a subquery and has more keys.
 fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
     sorted
         .iter()
         .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
-/// Whether the operator ends in projections that could move above a LIMIT, and one of them may
-/// fail.
+/// Whether the top of the plan consists of projections that could move above a LIMIT, and one of
+/// them may fail.
 fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };

@@ -147,7 +147,8 @@ fn plan_delete(planner: &mut Planner<'_>, delete: BoundDelete) -> SqlResult<Plan
     let extra: Vec<Expr> =
         delete.returning.as_ref().map_or_else(Vec::new, |returning| returning.expressions.clone());
     let input = row_input(planner, delete.input, delete.old, count, &extra)?;
-    // Old row, then the input row (which begins with the old row again).
+    // RETURNING is evaluated over the old row followed by the input row. The input row itself
+    // begins with another copy of the old row.
     let mut layout: Vec<ColumnId> = (delete.old..delete.old + count).collect();
     layout.extend(&input.layout);
     let (returning, columns) = finish_returning(planner, delete.returning, &layout)?;

@@ -15,7 +15,8 @@ use crate::expression::{Expr, SortKey};
 use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// The default of `hnsw.ef_search`, at which the square root of the number of lists is read.
+/// The default of `hnsw.ef_search`. At this setting, a search of an index with n lists reads
+/// sqrt(n) of them.
 const DEFAULT_EF_SEARCH: f64 = 40.0;
 /// The default `lists` option of an `ivfflat` index.
 const DEFAULT_LISTS: f64 = 100.0;

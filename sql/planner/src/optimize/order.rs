@@ -26,9 +26,9 @@ pub fn ascending(expression: Expr) -> SortKey {
     SortKey { expression, descending: false, nulls_first: false }
 }
 
-/// An order that makes equal values of `groups` adjacent and starts like `wanted`: each sort key
-/// with its position in `groups`. The flag is true if it starts with the first wanted key, or no
-/// order is wanted.
+/// Returns a sort order that makes equal values of `groups` adjacent, and that starts with as many
+/// `wanted` keys as possible. Each sort key comes with its position in `groups`. The returned flag
+/// is true if the order starts with the first wanted key, or if `wanted` is empty.
 pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortKey)>, bool) {
     let mut order: Vec<(usize, SortKey)> = Vec::with_capacity(groups.len());
     let leading = wanted.iter().map_while(|key| {

@@ -18,8 +18,8 @@ const ANYTHING: f64 = 5.0;
 /// everything matches.
 const LEAST: f64 = 0.0001;
 
-/// The fraction of rows for which `holds` is true. `guess` applies to the values that the
-/// statistics do not cover. Returns `None` if `holds` does for any value.
+/// The fraction of rows for which `holds` is true. `guess` is the fraction assumed for the values
+/// that the statistics do not cover. Returns `None` if `holds` returns `None` for any value.
 pub fn matching(
     column: &ColumnStatistics,
     guess: f64,
@@ -150,7 +150,8 @@ mod tests {
         let found = matching(&column(&[("0x", 0.2), ("zz", 0.1)], 100, 0.2), 0.9, &|value| {
             starts(value, "0")
         });
-        // The common value and a tenth of the half that is neither common nor NULL.
+        // Expect 0.2 for the common value "0x", plus a tenth of the 0.5 of all rows that are
+        // neither common values nor NULL.
         assert!((found.expect("every value is text") - 0.25).abs() < 1e-9, "{found:?}");
     }
 

@@ -57,7 +57,8 @@ pub struct Need {
     pub columns: Vec<ColumnId>,
     /// The preferred order. It is only a hint: the parent sorts if the input does not provide it.
     pub order: Vec<SortKey>,
-    /// The row goal: how many rows will be read if they come in that order, or in that of its first keys.
+    /// The row goal: the number of rows that the parent will read, provided that they arrive sorted
+    /// by `order` or by a prefix of it.
     pub limit: Option<f64>,
 }
 
@@ -82,7 +83,8 @@ impl Need {
         self
     }
 
-    /// The row goal, if rows in this order can serve it.
+    /// Returns the row goal if rows sorted by `order` allow the parent to stop early, which
+    /// requires the first key of the preferred order.
     pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
         let first = &self.order[..self.order.len().min(1)];
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
@@ -155,7 +157,8 @@ impl<'a> Planner<'a> {
     /// Rewrites a tree, then plans it.
     pub fn plan_tree(&mut self, mut node: Logical, need: &Need) -> SqlResult<Physical> {
         if self.settings.is_reference {
-            // Conditions stay where they are written, so they prune no partitions either.
+            // Under `quorate.reference_plan` nothing is rewritten. Conditions stay where they are
+            // written, so no partitions are pruned either.
             return self.plan(node, need);
         }
         self.fold_tree(&mut node);
@@ -389,7 +392,8 @@ impl<'a> Planner<'a> {
     /// Builds the scan of an access path. It yields the needed columns and those that its filter
     /// uses.
     pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
-        // A subquery would keep the whole filter from running in storage.
+        // Move conditions with subqueries to a filter above the scan. In the scan's own filter,
+        // they would keep the other conditions from being pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some();
         let above: Vec<Expr> =
             access.rest.extract_if(.., |term| !stays && walk::has_subplan(term)).collect();

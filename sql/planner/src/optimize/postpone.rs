@@ -61,7 +61,8 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
     }
 }
 
-/// Whether the tree ends in projections over a plain subquery, and one of them may fail.
+/// Whether the top of the tree consists of projections over a plain subquery (see `is_plain`), and
+/// one of them may fail.
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
@@ -95,7 +96,8 @@ fn is_plain(node: &Logical) -> bool {
     }
 }
 
-/// Whether the tree ends in the join that an EXISTS or IN has become.
+/// Whether the top of the tree, below projections and filters, is a semi- or anti-join that was
+/// made from EXISTS or IN.
 fn is_filtered_by_subquery(mut node: &Logical) -> bool {
     while let Logical::Project { input, .. } | Logical::Filter { input, .. } = node {
         node = input;
@@ -131,9 +133,11 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
-                // Otherwise the join could be ordered ahead of the subquery that guards the value.
+                // The value may fail for rows that an EXISTS or IN removes. In a join condition, it
+                // could be evaluated before they are removed.
                 || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
-                // The subquery would run twice: in the condition and in the projection.
+                // The value's subquery would run twice: in the condition and in the lifted
+                // projection.
                 || walk::has_subplan(&value) && is_tested();
             if stays {
                 walk::columns(&value, &mut |used| pinned.push(used));
@@ -153,7 +157,8 @@ impl Lift<'_> {
     }
 }
 
-/// Whether every part is NULL if one of its columns is, so that it can be computed after an outer join.
+/// Whether the expression and all its subexpressions are strict (NULL for a NULL input). Such an
+/// expression gives the same result above an outer join as below it.
 fn is_strict(value: &Expr) -> bool {
     !walk::any(value, &|part| match part {
         Expr::Call(call) => !call.function.strict,

@@ -88,8 +88,9 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
     uses_any(term) && all_columns(term, &is_key)
 }
 
-/// A subquery that uses the table's columns stays above the scan. So do later conditions that a
-/// subquery may guard.
+/// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
+/// scan, unless it may serve as an index key. A later condition that may fail stays above the scan
+/// too, if the subquery could be guarding it.
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -183,7 +184,8 @@ fn uses_any(term: &Expr) -> bool {
 }
 
 /// Whether a condition only compares columns, so that it never fails and does not distinguish equal
-/// values such as 1.0 and 1.00. Any other condition must not see the rows that EXCEPT removes.
+/// values such as 1.0 and 1.00. Only such a condition may be evaluated for the rows that EXCEPT
+/// removes.
 fn only_compares(term: &Expr) -> bool {
     limits::check();
     let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);

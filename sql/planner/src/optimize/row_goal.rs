@@ -25,7 +25,8 @@ pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64>
     (fraction < 1.0).then(|| (size(planner, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
 }
 
-/// The goal of the input of a node that yields one row for each group of these keys.
+/// Converts a row goal from the output of a grouping node to its input: the number of input rows
+/// needed to produce `goal` groups of these keys.
 pub(super) fn goal_before_grouping<'e>(
     planner: &Planner<'_>,
     goal: Option<f64>,
@@ -42,13 +43,15 @@ pub(super) fn groups_of(planner: &Planner<'_>, keys: &[SortKey], rows: f64) -> f
     planner.estimator(rows).groups(keys.iter().map(|key| &key.expression))
 }
 
-/// The cost of an incremental sort. One group is a whole sort.
+/// The cost of an incremental sort of `rows` rows in `groups` presorted groups. With one group,
+/// this is the cost of a full sort.
 pub(super) fn sort_in_groups(settings: &Settings, rows: f64, groups: f64) -> f64 {
     let per_group = settings.sort_cost(rows / groups);
     if settings.sort { per_group * groups } else { per_group }
 }
 
-/// The cost of this fraction of an access's rows in this order; `None` if all of them have to be sorted first.
+/// The cost of reading the first `fraction` of an access path's rows in `order`. Returns `None` if
+/// all of the rows would have to be sorted first.
 pub(super) fn first_rows_of_access(
     planner: &Planner<'_>,
     table: &Table,
@@ -75,7 +78,8 @@ pub(super) fn first_rows_of_access(
     Some(startup_cost + (total_cost - startup_cost) * fraction.min(1.0))
 }
 
-/// The cost of this fraction of a tree's rows in this order; `None` if the first row needs all of some input.
+/// The cost of producing the first `fraction` of a tree's rows in `order`. Returns `None` if some
+/// input must be read completely before the first row.
 pub(super) fn first_rows_cost(
     planner: &Planner<'_>,
     node: &Logical,
@@ -179,9 +183,10 @@ fn first_rows_of_union(
     streams.then_some(total)
 }
 
-/// Drops an access path if the same index can be searched by more conditions. The cost of the first
-/// rows assumes evenly spread matches, but the matches of a condition on the key are adjacent,
-/// perhaps at the far end.
+/// Drops an access path if the same index can be searched by more conditions. The cost model could
+/// otherwise prefer the wider scan under a limit, because it assumes that matching rows are evenly
+/// spread. But the rows that match a condition on the index key are adjacent, and may be at the far
+/// end of the scan.
 pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     let primary = table.relation.indexes.iter().position(|index| index.primary);
     let is_narrower = |one: &Access, other: &Access| {

@@ -23,7 +23,8 @@ pub fn is_search_term(term: &Expr, table: &Table) -> bool {
         && (!table.guarded || !walk::leaks(term))
 }
 
-/// The term with a parameter for each column of another table.
+/// Returns the term with each column that does not belong to `table` replaced by an execution
+/// parameter.
 fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> usize) -> Expr {
     let mut term = term.clone();
     walk::replace(&mut term, &mut |part| match part {
@@ -54,7 +55,8 @@ pub(super) fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr])
     searches.map(|access| access.estimate.total_cost + RESTART_COST).min_by(f64::total_cmp)
 }
 
-/// The table with the join's conditions in its scan, if an index can use them.
+/// Moves the join's conditions into the table's scan, with the other side's columns as parameters.
+/// Returns `None` if no index can use these conditions.
 pub(super) fn parameterized_by_search(
     planner: &mut Planner<'_>,
     table: &Table,

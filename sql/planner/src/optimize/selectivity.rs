@@ -126,7 +126,7 @@ impl Estimator<'_> {
         statistics.column(facts.attribute).filter(|_| statistics.rows > 0.0).map(read)
     }
 
-    /// The value of a constant, or the present one of a stable expression.
+    /// The value of a constant, or the current value of a stable expression such as `now()`.
     pub(super) fn value<'e>(&self, expr: &'e Expr) -> Option<Cow<'e, Datum>> {
         stable_values::present_value(expr, self.catalog.evaluation())
     }
@@ -143,9 +143,9 @@ impl Estimator<'_> {
         self.table_rows(id).map_or(LEAST_SHARE, |rows| LEAST_SHARE.min(LEAST_ROWS / rows))
     }
 
-    /// The share of the rows added since ANALYZE that are below a value, assuming that new values
-    /// follow the histogram at the same density, and that times do not pass the present. `growth`
-    /// is the added rows per analyzed row.
+    /// Estimates which fraction of the rows added since ANALYZE is below `value`. It assumes that
+    /// new values continue above the histogram's last bound at the same density, and that dates and
+    /// times are not in the future. `growth` is the number of added rows per analyzed row.
     fn added_below(&self, column: &ColumnStatistics, value: &Datum, growth: f64) -> Option<f64> {
         let [first, .., last] = column.histogram.as_slice() else { return None };
         let start = ordinal(last)?;

@@ -14,8 +14,8 @@ use crate::families::Family;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 
-/// A full scan is taken to cost at least this much. A queue table may have been analyzed while it was empty, and a scan also
-/// reads its tombstones.
+/// The minimum cost assumed for a full scan. A table that is used as a queue may have been analyzed
+/// while it was empty, and a scan also reads the tombstones of its deleted rows.
 const SCAN_COST_MIN: f64 = 64.0;
 
 pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
@@ -76,8 +76,8 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     }
 }
 
-/// The cost of the row goal if the table is read in the wanted order, and each row looks up its
-/// match.
+/// The cost of producing only the first rows that the parent needs, by reading the left table in
+/// the wanted order and looking up each row's match in the subquery's table.
 fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;
@@ -88,7 +88,9 @@ fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64>
     Some(first_rows_cost(planner, &join.left, &need.order, fraction)? + lookups)
 }
 
-/// The subquery's column in an equality, if values that DISTINCT keeps apart cannot match the same row, nor the reverse.
+/// Returns the subquery's column in an equality term. The equality must agree with the one that
+/// DISTINCT uses for that column, so that each left row matches at most one distinct value, and no
+/// match is lost.
 fn right_key(term: &Expr, join: &Join) -> Option<ColumnId> {
     equal_sides(term, &join.left, &join.right)?;
     Family::of_comparison(term)?;

@@ -126,7 +126,8 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
-    // Under a LIMIT or DISTINCT, as in an IN, a condition must not fail for a row that the correlation excludes.
+    // In an IN subquery, and in an EXISTS with LIMIT or DISTINCT, the correlation guards the other
+    // conditions: they must not raise an error for a row that the correlation excludes.
     let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
@@ -153,7 +154,7 @@ fn as_join(
         // Uncorrelated EXISTS is computed once.
         return None;
     }
-    // Now that it is an input of a join, its own subqueries can become joins too.
+    // The subquery is now an input of a join, so the subqueries nested in it can become joins too.
     flatten(&mut input, columns);
     if correlated && is_protected && may_fail_within(&mut input) {
         return None;
@@ -180,8 +181,9 @@ fn is_positive(count: &Expr) -> bool {
     matches!(unwidened(count), Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
 }
 
-/// The join conditions of a correlated IN with these `tests`. What may fail is evaluated only for the rows that the
-/// correlation selects: a CASE keeps it from becoming a hash key or a filter of the inner table.
+/// Returns the join conditions for a correlated IN whose comparisons are `tests`. Conditions that
+/// may fail must be evaluated only for the rows that the correlation selects. They are wrapped in a
+/// CASE, which keeps them from becoming hash keys or filters of the inner table.
 fn correlated_in(
     input: &mut Logical,
     mut tests: Vec<Expr>,
@@ -194,7 +196,8 @@ fn correlated_in(
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
-    // Without the test as a key, the join is quadratic in the rows that share a value of the correlation.
+    // A test that can fail only by integer overflow stays usable as a hash key. Without that key,
+    // the join would be quadratic in the number of rows that share a correlation value.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
         tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
@@ -221,7 +224,8 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
 /// would not.
 pub fn may_fail_within(node: &mut Logical) -> bool {
     match node {
-        // At this stage a table's filter holds only policies, which see all rows in either case.
+        // Before predicate pushdown, a table's filter holds only row-level security policies. They
+        // are evaluated for all rows whether or not the subquery becomes a join.
         Logical::Table(_) => false,
         Logical::Filter { .. }
         | Logical::Barrier { .. }
@@ -232,7 +236,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
             node.expressions_mut(&mut |expr| found = found || may_fail(expr));
             found || node.inputs_mut().into_iter().any(may_fail_within)
         }
-        // These are computed in full in either case, unless they are LATERAL.
+        // These nodes are computed in full whether or not the subquery becomes a join, unless they
+        // have LATERAL references.
         Logical::Values { .. }
         | Logical::Function { .. }
         | Logical::Cte { .. }
@@ -253,8 +258,9 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
     }
 }
 
-/// Whether the subquery's rows are independent of each other, so that conditions can be pulled out
-/// of it.
+/// Whether the subquery only scans, joins, filters, projects and sorts. No row then depends on
+/// other rows, as it would under GROUP BY or LIMIT, so conditions can be pulled out of the
+/// subquery.
 pub fn is_plain(node: &Logical) -> bool {
     match node {
         Logical::Table(_)

@@ -1,9 +1,10 @@
 //! Derives a filter for each side of a FULL JOIN from a condition on its USING column.
 //!
-//! That column is `COALESCE(l, r)`, and the join requires `l = r`. Take a condition that cannot
-//! tell equal values apart. If it rejects a row's own key, it rejects every joined row that
-//! contains the row, and also the row's matches when they are left unmatched. So each side can be
-//! filtered first, as long as the condition itself stays above the join.
+//! The USING column is `COALESCE(l, r)`, and the join requires `l = r`. Suppose that a condition
+//! has the same result for all equal values, and rejects the key of an input row. Then it rejects
+//! every joined row that contains this input row. It also rejects the rows of the other side that
+//! become unmatched if the input row is removed, because they have an equal key. So each side can
+//! be filtered before the join, as long as the condition also stays above the join.
 
 use functions::FunctionDef;
 

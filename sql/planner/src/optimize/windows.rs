@@ -85,9 +85,9 @@ pub(super) fn plan_window(
 /// How the value of a window function grows along its partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Growth {
-    /// It is at least the row's number: `row_number` and a running `count(*)`.
+    /// The value is at least the row number, as for `row_number` and a running `count(*)`.
     EachRow,
-    /// It never falls, and is at most the row's number: `rank` and `dense_rank`.
+    /// The value never decreases and is at most the row number, as for `rank` and `dense_rank`.
     EachPeerGroup,
 }
 
@@ -148,8 +148,9 @@ pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     else {
         return window;
     };
-    // The first n rows have a rank of at most n. A later row ties with them in `GREATEST(rank, n)`
-    // exactly if its rank is at most n too.
+    // `rank <= n` becomes `LIMIT n WITH TIES`, with `GREATEST(rank, n)` as the tie key. The first n
+    // rows have a rank of at most n, so their key is n. A later row has the same key exactly if its
+    // rank is at most n too.
     let with_ties = (growth == Growth::EachPeerGroup)
         .then(|| vec![ascending(greatest(column.clone(), bound.clone()))]);
     Logical::Limit(Box::new(Limit { input: window, limit: Some(bound), offset: None, with_ties }))

@@ -31,8 +31,8 @@ struct Search<'a> {
     wanted: &'a [Datum],
 }
 
-/// Whether one of `rows` has `values` in `columns`. `row_key` identifies a row that had them when
-/// the check was queued.
+/// Whether a child row has `values` in `columns`. `rows` selects which child rows count, and
+/// `row_key` identifies a row that had these values when the check was queued.
 pub(super) fn has_children(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -64,8 +64,8 @@ pub(super) fn has_children(
     }
 }
 
-/// Whether a pending check is known to have no rows left. Returns `false` if finding out would need
-/// a table scan.
+/// Whether a pending foreign key check can be skipped because none of its child rows has `values`
+/// any more. Returns `false` if finding that out would need a table scan.
 pub(super) fn is_obsolete(
     env: &dyn Environment,
     child: &Arc<Relation>,

@@ -36,8 +36,9 @@ impl TableWriter<'_> {
                 continue;
             }
             let (env, codec) = (self.env, &self.codec);
-            // A deferrable key is rechecked only for a row that conflicts now. A deferrable
-            // exclusion constraint is checked only at the end, for every row.
+            // A deferrable unique key is searched now, and is rechecked later only if the row
+            // conflicts now. A deferrable exclusion constraint is not searched now: a check is
+            // queued for every row.
             if !exclusion.deferrable || exclusion.is_key {
                 let own = [before, &[key]].concat();
                 let found =
@@ -63,8 +64,9 @@ impl TableWriter<'_> {
         Ok(())
     }
 
-    /// Unique entries are exclusive. So are entries of exclusion constraints, which concurrent
-    /// range checks must detect.
+    /// Returns the conflict class for writing an index entry. Unique entries have the exclusive
+    /// class. So do the entries of exclusion constraints, so that the range checks of concurrent
+    /// transactions detect them.
     fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
         let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
         (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
@@ -78,7 +80,8 @@ impl TableWriter<'_> {
         let mut unique =
             indexes.filter(|(at, index)| index.unique && is_arbiter(*at)).map(|(at, _)| at);
         let (first, has_several) = (unique.next(), unique.next().is_some());
-        // The range that an exclusion check has read is validated at COMMIT, so its lock must stay.
+        // No locks are released if an arbiter is an exclusion constraint: the index range that its
+        // check reads is validated at COMMIT, and must stay locked until then.
         let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
         let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
         else {
@@ -96,8 +99,8 @@ impl TableWriter<'_> {
 
     /// As [`Self::find_conflict`], with the position of the index.
     fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
-        // Indexes are checked oldest first, so an early conflict hides the error for a later
-        // deferrable arbiter.
+        // Indexes are checked in creation order. A deferrable arbiter raises its error only if no
+        // earlier index has a conflict.
         for (position, index) in self.codec.indexes().iter().enumerate() {
             let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
             if !arbiters.is_empty() && !arbiters.contains(&position) {
@@ -153,7 +156,8 @@ impl TableWriter<'_> {
         self.env.write(Write { key, value, class })
     }
 
-    /// Writes or removes an index entry that only the holder of its row's lock can write.
+    /// Writes or removes an index entry of a locked row. Only the holder of the row lock can write
+    /// the entry, so locking the entry never waits.
     fn overwrite_entry(
         &self,
         key: Bytes,
@@ -229,8 +233,8 @@ impl TableWriter<'_> {
         let class = self.class_of(position, &entry);
         match entry.exclusive {
             true => self.write(entry.key, Some(entry.value), class),
-            // A deleted row with the same row key may have had this entry since the statement
-            // began.
+            // This entry may have been written since the statement began, for a row with the same
+            // row key that was then deleted. So it is treated as an overwrite.
             false => self.overwrite_entry(entry.key, Some(entry.value), class),
         }
     }
@@ -243,7 +247,8 @@ impl TableWriter<'_> {
         self.overwrite_entry(entry.key, None, class)
     }
 
-    /// During the backfill of a unique index two rows may still have the same key, and the stored entry may be the other's.
+    /// Whether the stored entry with the key of `entry` points to a different row. This can happen
+    /// during the backfill of a unique index, when two rows may still have the same index key.
     fn is_of_another_row(&self, position: usize, entry: &IndexEntry) -> SqlResult<bool> {
         let state = self.target.relation.indexes[position].state;
         if !entry.exclusive || state != catalog::IndexState::Building {
@@ -262,7 +267,8 @@ impl TableWriter<'_> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
-            // A background job may have moved the entry to the list of the old vector.
+            // The vector changed, so write the entry even though it looks unchanged: a background
+            // job may have moved the stored entry to the index list of the old vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])

@@ -17,7 +17,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// A declared type of 0 or `unknown` is inferred.
+    /// A parameter that is declared with type 0 or `unknown` gets its type inferred from its uses.
     pub fn new(declared: &[Oid], are_forbidden: bool) -> Parameters {
         let known = |&ty: &Oid| (ty != 0 && ty != oid::UNKNOWN).then(|| SqlType::new(ty));
         Parameters { types: declared.iter().map(known).collect(), are_forbidden }

@@ -67,13 +67,15 @@ impl Privileges {
         self.require_column(relation.oid, 0);
     }
 
-    /// Requires SELECT on the target of a write for each column that turns out to be read.
+    /// Starts recording reads of a write's target table. Each of its columns that the statement
+    /// reads from now on requires SELECT.
     pub fn track_reads(&mut self, target: &Arc<Relation>) {
         self.require(target, Access::Select);
     }
 
-    /// Requires SELECT on a column, if reads of the table are recorded. Attribute 0 means any
-    /// column, and table 0 a computed column.
+    /// Requires SELECT on a column. Does nothing unless a SELECT access to the table was recorded
+    /// before, or if `table` is 0, which denotes a computed column. An `attribute` of 0 means that
+    /// SELECT on any column suffices.
     pub fn require_column(&mut self, table: Oid, attribute: AttributeNumber) {
         if table != 0 {
             self.add_column(table, Access::Select, attribute);

@@ -1,4 +1,5 @@
-//! Exceptions to the usual rules that depend on the top-level statement.
+//! Facts about the top-level statement that change how its parts are bound: whether it is a CALL,
+//! has an AS OF SYSTEM TIME clause, or fills a materialized view.
 
 use syntax::ast;
 

@@ -90,7 +90,8 @@ pub(super) fn build_function(
         && function.definition.variadic == oid::ANY
         && aggregated.len() == call.arguments.len()
     {
-        // A hypothetical row has the types of the sorted rows.
+        // In a hypothetical-set aggregate, each direct argument and the corresponding WITHIN GROUP
+        // key are coerced to their common type.
         let mut types = Vec::new();
         for (direct, sorted) in values.iter().zip(&values[call.arguments.len()..]) {
             types.push(functions::common_type(

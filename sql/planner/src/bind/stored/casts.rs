@@ -69,8 +69,9 @@ pub(super) fn add_implicit_cast(
     Ok(node)
 }
 
-/// Applies an assignment coercion, which the context repeats at each use: literals get their
-/// type, but no cast is stored.
+/// Prepares a value that is assigned to type `to`. Untyped literals get their type. No cast is
+/// stored for other values, because the assignment converts them again each time that the
+/// definition is used.
 pub(super) fn assign_to(builder: &mut Builder<'_>, value: Typed, to: SqlType) -> SqlResult<Node> {
     let base = base_type(builder.context.catalog, to.oid);
     let types = composite_fields(builder.context.catalog, base).unwrap_or_default();

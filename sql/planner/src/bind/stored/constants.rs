@@ -72,8 +72,8 @@ pub(super) fn parse_constant(
     let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
     if builder.context.input != Input::Statement {
         let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
-        // A definition stored as text evaluates 'now' at each use, and applications may rely on
-        // that.
+        // A literal such as 'now' in a definition that was stored as text is evaluated at each use,
+        // and applications may rely on that. Keep that behaviour by storing a cast from text.
         if reads_clock {
             return add_cast(builder, constant(SqlType::new(oid::TEXT), literal), ty);
         }

@@ -25,11 +25,12 @@ pub(super) struct BuiltItem {
     range: usize,
     /// For each column of a join, the columns that it comes from.
     inputs: Vec<Vec<ColumnNote>>,
-    /// USING columns that are simply the column of one side.
+    /// The USING columns whose value is simply the column of one join input: that input column, by
+    /// the position of the USING column.
     substitutes: HashMap<usize, ColumnNote>,
     /// The composite type that a function returns.
     composite: Oid,
-    /// [`RangeColumn::field`] for the columns of functions.
+    /// For a function in FROM: the [`RangeColumn::field`] value of each of its columns.
     fields: Vec<Option<(usize, usize)>>,
 }
 
@@ -37,7 +38,8 @@ fn note_for_item(builder: &Builder<'_>, item: &ast::FromItem) -> SqlResult<ItemN
     builder.notes.item(item).cloned().ok_or_else(|| unstorable("this FROM item"))
 }
 
-/// Builds a FROM item. `first_range` is the first range of the item's query.
+/// Builds a FROM item. `first_range` is the position in `builder.ranges` at which the FROM items of
+/// the same query begin.
 pub(super) fn build_from_item(
     builder: &mut Builder<'_>,
     item: &ast::FromItem,
@@ -282,7 +284,8 @@ pub(super) fn build_item_column(
         return build_reference(builder, &input.origin, &input.name, input.ty);
     }
     let inputs = built.inputs.get(position).cloned();
-    // The inputs of USING columns were recorded with the join.
+    // If this join column comes from a single input column, record that column as read too. The two
+    // inputs of a USING column were already recorded when the join was built.
     if let Some([input]) = inputs.as_deref() {
         build_reference(builder, &input.origin, &input.name, input.ty)?;
     }

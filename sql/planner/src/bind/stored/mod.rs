@@ -127,7 +127,8 @@ struct Builder<'a> {
     ranges: Vec<Range>,
     /// The FROM items built so far, by node number.
     items: HashMap<u32, from::BuiltItem>,
-    /// The range of every column read so far; `None` for the owner's row.
+    /// For every column read so far, the position of its FROM item in `ranges`. `None` stands for
+    /// the row of the table that owns the definition.
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,

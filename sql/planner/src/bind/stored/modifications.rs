@@ -279,7 +279,8 @@ fn build_assignments(
             .collect::<SqlResult<Vec<_>>>()?;
         let numbers = record_written_columns(builder, table, &columns);
         match values {
-            // A single value is not expanded, and a subquery may fill several columns.
+            // A single assigned value is not expanded into fields the way `t.*` in a list is. One
+            // subquery may supply several columns.
             [value @ ast::Expr::Subquery(_)] => {
                 built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
             }

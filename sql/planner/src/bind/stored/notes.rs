@@ -26,14 +26,15 @@ pub struct Notes {
     items: HashMap<u32, ItemNote>,
     stars: HashMap<u32, Vec<ColumnNote>>,
     constraints: Vec<Oid>,
-    /// The providers of the columns in scope. A subquery passes its input's columns on unchanged, so the last entry counts.
+    /// The origins of the columns in scope. A subquery passes its input's columns on unchanged, so
+    /// one column can have several entries. The last entry is the valid one.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
     /// The names and numbers of the rows that the current statement modifies.
     targets: Vec<(String, u32)>,
 }
 
-/// A name in scope, and the first plan column behind it.
+/// Identifies a column or relation in scope by its name and the id of its first plan column.
 type Identity = (String, Option<ColumnId>);
 
 #[derive(Clone)]
@@ -72,7 +73,7 @@ pub(super) enum Origin {
     /// A system column, or a function of the row written like a column.
     Attribute(Provider, Oid),
     WholeRow(Provider),
-    /// The alias of a USING clause.
+    /// A whole-row reference to the alias of `USING (…) AS alias`, with the columns of that row.
     Row(Vec<ColumnNote>),
     Bare,
     Parameter(usize),
@@ -218,8 +219,8 @@ pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement
     });
 }
 
-/// Registers the statement's target. It is not a FROM item, and enters the scope again for each
-/// clause.
+/// Records the target table of a data-modifying statement as the origin of its columns in scope.
+/// The target is not a FROM item, and is added to the scope again for each clause.
 fn note_targets(binder: &mut Binder<'_>) {
     let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
         return;
@@ -284,7 +285,8 @@ fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> O
     if reference.star {
         return whole_row();
     } else if !qualifier.is_empty() {
-        // The OLD and NEW rows of RETURNING may share their columns with the target.
+        // In a data-modifying statement, accept only items with a recorded origin. The OLD and NEW
+        // rows of RETURNING have none, but may share their plan columns with the target table.
         let is_known = |item: &&Item| notes.targets.is_empty() || notes.provider(item).is_some();
         return item(qualifier)
             .filter(is_known)

@@ -1,7 +1,9 @@
-//! Replaces the text location of each syntax node by a unique number.
+//! Replaces the text location of each syntax node by a unique number, which identifies the node in
+//! the binder's notes.
 //!
-//! Numbers survive the binder's cloning of subtrees, and exceed every location in the stored
-//! definitions that the binder expands. Shorthands that stand for several nodes are expanded first.
+//! A number survives when the binder clones a subtree. Numbers are larger than any real text
+//! location, so they cannot be confused with the locations in stored definitions that the binder
+//! expands. Syntax that is shorthand for several nodes is expanded before it is numbered.
 
 use syntax::ast::{self, Expr, FromItem, IndirectionStep};
 

@@ -189,7 +189,8 @@ pub(super) fn build_distinct(
         && !matches!(test.left, Expr::Row { .. })
     {
         for (value, other) in [(left, right), (right, left)] {
-            // Not for rows, where IS NULL tests the fields instead.
+            // A comparison with a NULL literal becomes a null test. Rows are excluded, because IS
+            // NULL on a row tests its fields.
             if matches!(other.node, Node::Constant { value: Value::Null, .. })
                 && other.ty.oid == oid::UNKNOWN
                 && !matches!(category(builder.context.catalog, value.ty.oid), 'C' | 'P')

@@ -152,7 +152,8 @@ fn build_set_operation(
     let mut whole = Query::new(Body::SetOperation { first: Box::new(first), rest: Vec::new() });
     let is_append = |step: &ast::SetOperation| step.all && step.operator == ast::SetOperator::Union;
     while let Some(operation) = chain.pop() {
-        // The binder finds one type for all operands of a UNION ALL chain.
+        // The binder resolves one type for all operands of a UNION ALL chain, so literals may stay
+        // untyped until the last operation of the chain.
         let may_stay_untyped = is_append(operation) && chain.last().copied().is_some_and(is_append);
         let keyword = match operation.operator {
             ast::SetOperator::Union => "UNION",
