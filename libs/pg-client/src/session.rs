@@ -64,12 +64,13 @@ impl SessionState {
     }
 }
 
-enum Phase {
-    AwaitingMethod,
-    AwaitingChallenge(ScramSha256),
-    AwaitingServerProof(ScramSha256),
-    AwaitingOk,
-    AwaitingReady,
+/// The message that the handshake expects next.
+enum Expected {
+    Method,
+    Challenge(ScramSha256),
+    ServerProof(ScramSha256),
+    Ok,
+    Ready,
 }
 
 pub(crate) enum Step {
@@ -84,7 +85,7 @@ pub(crate) struct Handshake {
     user: String,
     password: Option<Vec<u8>>,
     requires_scram: bool,
-    phase: Phase,
+    expected: Expected,
     notices: Vec<Diagnostic>,
 }
 
@@ -99,7 +100,7 @@ impl Handshake {
             user: login.user.to_owned(),
             password: login.password.map(<[u8]>::to_vec),
             requires_scram: login.requires_scram,
-            phase: Phase::AwaitingMethod,
+            expected: Expected::Method,
             notices: Vec::new(),
         };
         Ok((handshake, startup))
@@ -107,11 +108,11 @@ impl Handshake {
 
     /// Whether the next step derives the SCRAM key, which takes milliseconds of CPU time.
     pub(crate) fn is_next_step_slow(&self) -> bool {
-        matches!(self.phase, Phase::AwaitingChallenge(_))
+        matches!(self.expected, Expected::Challenge(_))
     }
 
     pub(crate) fn step(&mut self, message: Message) -> Result<Step, Error> {
-        let is_authenticated = matches!(self.phase, Phase::AwaitingReady);
+        let is_authenticated = matches!(self.expected, Expected::Ready);
         match message {
             Message::Error(error) => Err(Error::Fatal(Box::new(error))),
             Message::Notice(notice) => {
@@ -130,8 +131,8 @@ impl Handshake {
     }
 
     fn authenticate(&mut self, request: u32, data: &[u8]) -> Result<Step, Error> {
-        match (std::mem::replace(&mut self.phase, Phase::AwaitingOk), request) {
-            (Phase::AwaitingMethod, SASL) => {
+        match (std::mem::replace(&mut self.expected, Expected::Ok), request) {
+            (Expected::Method, SASL) => {
                 if !data.split(|byte| *byte == 0).any(|name| name == SCRAM_SHA_256.as_bytes()) {
                     return Err(Error::Protocol("unsupported SASL mechanism"));
                 }
@@ -139,29 +140,29 @@ impl Handshake {
                 let reply = encode(|out| {
                     codec::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)
                 })?;
-                self.phase = Phase::AwaitingChallenge(scram);
+                self.expected = Expected::Challenge(scram);
                 Ok(Step::Send(reply))
             }
-            (Phase::AwaitingMethod, _) if self.requires_scram => {
+            (Expected::Method, _) if self.requires_scram => {
                 Err(Error::Protocol("the server did not ask for the password"))
             }
-            (Phase::AwaitingMethod | Phase::AwaitingOk, AUTHENTICATION_OK) => {
-                self.phase = Phase::AwaitingReady;
+            (Expected::Method | Expected::Ok, AUTHENTICATION_OK) => {
+                self.expected = Expected::Ready;
                 Ok(Step::Receive)
             }
-            (Phase::AwaitingMethod, CLEARTEXT_PASSWORD) => password_reply(self.password()?),
-            (Phase::AwaitingMethod, MD5_PASSWORD) => {
+            (Expected::Method, CLEARTEXT_PASSWORD) => password_reply(self.password()?),
+            (Expected::Method, MD5_PASSWORD) => {
                 let salt = data.try_into().map_err(|_| Error::UNEXPECTED_MESSAGE)?;
                 password_reply(md5_hash(self.user.as_bytes(), self.password()?, salt).as_bytes())
             }
-            (Phase::AwaitingMethod, _) => Err(Error::Protocol("unsupported authentication method")),
-            (Phase::AwaitingChallenge(mut scram), SASL_CONTINUE) => {
+            (Expected::Method, _) => Err(Error::Protocol("unsupported authentication method")),
+            (Expected::Challenge(mut scram), SASL_CONTINUE) => {
                 scram.update(data)?;
                 let reply = encode(|out| codec::sasl_response(scram.message(), out))?;
-                self.phase = Phase::AwaitingServerProof(scram);
+                self.expected = Expected::ServerProof(scram);
                 Ok(Step::Send(reply))
             }
-            (Phase::AwaitingServerProof(mut scram), SASL_FINAL) => {
+            (Expected::ServerProof(mut scram), SASL_FINAL) => {
                 scram.finish(data)?;
                 Ok(Step::Receive)
             }

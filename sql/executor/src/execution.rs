@@ -31,7 +31,7 @@ enum Source {
     /// A modification that has not run yet.
     Unrun,
     /// The RETURNING rows of a completed modification.
-    Rows(RowBuffer, BufferCursor),
+    Rows(Box<RowBuffer>, BufferCursor),
     Done,
 }
 
@@ -117,7 +117,7 @@ impl Execution {
         self.source = Source::Done;
         let rows = self.context.collect(&self.statement.root)?;
         self.complete()?;
-        self.source = Source::Rows(rows, BufferCursor::default());
+        self.source = Source::Rows(Box::new(rows), BufferCursor::default());
         Ok(())
     }
 

@@ -281,7 +281,7 @@ async fn run_verify(
         .map_err(|error| Exit::new(Code::Usage, format!("--scratch-dir: {error}")))?;
     let (time, engine) = (archive.manifest().wall_time(at), open_engine(scratch.path())?);
     let verifying = blocking(move || {
-        let (files, mut display) = (verify::check_objects(&archive)?, ProgressDisplay::new());
+        let (files, mut display) = (verify::check_objects(&archive)?, ProgressDisplay::default());
         Ok((
             files,
             verify::check_restore(&archive, at, expected, engine, &mut |progress| {

@@ -96,11 +96,13 @@ pub struct ProgressDisplay {
     logged_at: Option<Instant>,
 }
 
-impl ProgressDisplay {
-    pub fn new() -> ProgressDisplay {
+impl Default for ProgressDisplay {
+    fn default() -> ProgressDisplay {
         ProgressDisplay { bar: ProgressBar::new_spinner(), logged_at: None }
     }
+}
 
+impl ProgressDisplay {
     pub fn show(&mut self, Progress { rows, done_bytes, total_bytes }: Progress) {
         let percent = done_bytes * 100 / total_bytes.max(1);
         let line = format!("restoring: {percent}% of {}, {rows} rows", HumanBytes(total_bytes));
@@ -276,7 +278,7 @@ fn live_tables(archive: &Archive, at: Timestamp) -> Option<LiveTables> {
 }
 
 fn load(archive: &Archive, origin: &Origin, path: &Path) -> Result<(), Exit> {
-    let (engine, mut display) = (open_engine(&path.join("storage"))?, ProgressDisplay::new());
+    let (engine, mut display) = (open_engine(&path.join("storage"))?, ProgressDisplay::default());
     let Origin { pin, timestamp, .. } = origin;
     Ok(match origin.method {
         Method::Restore => {

@@ -125,7 +125,7 @@ async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     retry(&client, "insert into t values (1) on conflict do nothing").await;
     let holder = connect(&servers[0]).await;
     holder.batch_execute("begin; delete from t where id = 1").await.expect("locked");
-    syncs.set("journal", FOR_EVER_MS);
+    syncs.set("journal", HANG_MS);
     let stalled_at = Instant::now();
     // The stall is detected only while a WAL write is pending.
     retry(&client, "insert into t values (2) on conflict do nothing").await;
