@@ -26,14 +26,16 @@ use replication::{Gate, Replication};
 use tokio::time::Instant;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
-/// Longer for a single node, which has little to observe and should not wake often while idle.
+/// The observation interval of a single-node cluster. It is longer, because such a node has little
+/// to observe and should not wake often while idle.
 const LONE_OBSERVE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node is silent once it has missed its heartbeats for this long.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The limit on uncommitted observations. Beyond it, the newest is replaced.
+/// The maximum number of uncommitted observations. When the queue is full, a new observation
+/// replaces the last one in it.
 const PENDING_MAX: usize = 256;
 
 struct Recorder {
@@ -148,7 +150,8 @@ impl Recorder {
             let since = silent_since.entry(record.node).or_insert_with(Instant::now);
             (since.elapsed() >= SILENCE).then_some(false)
         } else {
-            // This node may be the one that is cut off.
+            // This node cannot reach a majority, so it may itself be partitioned. Do not count the
+            // peer as unresponsive.
             silent_since.remove(&record.node);
             None
         };

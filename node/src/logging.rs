@@ -6,10 +6,11 @@ use tracing_subscriber::EnvFilter;
 
 /// Starts logging to standard error. `QUORATE_LOG` chooses levels, as in `info,journal=debug`.
 pub fn start(level: &str) {
-    // openraft warns of every heartbeat and vote that a dead node misses. The node logs the failure
-    // once itself.
+    // Suppress openraft's warnings, which it logs for every heartbeat and vote request to a dead
+    // node. This node logs an unreachable peer once itself.
     let level = if level == "warn" { "warn,openraft=error" } else { level };
-    // Settings such as `log_statement` decide what the statement log gets.
+    // Always enable the `statements` log target. Settings such as `log_statement` decide which
+    // statements are logged.
     let level = format!("statements=info,{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     // A failed write would be reported with `eprintln!`, which panics when standard error is a file on a full disk.

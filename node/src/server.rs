@@ -114,9 +114,10 @@ impl Server {
         }
     }
 
-    /// Resolves if `--join` names a node of another cluster. A member that is already serving with
-    /// peers only logs a warning: the address is then more likely that of a wiped first node, and
-    /// the cluster may need this node's vote.
+    /// Completes with an error if `--join` names a node of another cluster. If this node is already
+    /// serving in a multi-node cluster, it only logs a warning and never completes. In that case
+    /// the address probably belongs to a first node that was wiped and created a new cluster, and
+    /// the original cluster may need this node's vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };

@@ -13,7 +13,8 @@ pub enum AddressError {
     Unresolved {
         host: String,
         reason: String,
-        /// The host is one word without a port, and not the machine's name.
+        /// True if the host is a single word without a port and is not this machine's name. Such a
+        /// host is reported as a usage error, not as a DNS failure.
         is_likely_typo: bool,
     },
 }
@@ -161,7 +162,8 @@ fn split(text: &str, default_port: u16) -> Result<(&str, u16), AddressError> {
         Some((host, port)) => (host, port.parse().ok()),
         None => (text, Some(default_port)),
     };
-    // The resolver would read a lone port number as an IPv4 address.
+    // A host name must contain a letter. Otherwise the resolver would read a bare port number, such
+    // as `5432`, as an IPv4 address.
     let is_name = host.chars().any(char::is_alphabetic)
         && host.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '.'));
     port.filter(|_| is_name).map(|port| (host, port)).ok_or(invalid)
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn only_own_host_name_on_loopback_widens_to_wildcard() {
+    fn listen_address_becomes_wildcard_only_if_own_host_name_is_loopback() {
         for (name, resolved, expected) in [
             (Some("alias"), "127.0.1.1:9", "0.0.0.0:9"),
             (Some("DB1.example.com"), "127.0.0.1:9", "0.0.0.0:9"),

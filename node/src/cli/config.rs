@@ -67,7 +67,8 @@ fn parse_boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Templates for service managers and containers often leave a variable empty to mean that it is not set.
+/// Treats an empty environment variable as unset, because templates for service managers and
+/// containers often leave unused variables empty.
 fn ignore_empty_variables(command: Command) -> Command {
     command.mut_subcommands(ignore_empty_variables).mut_args(|option| {
         let value = option.get_env().and_then(std::env::var_os);

@@ -77,8 +77,8 @@ fn tag_address(text: &str) -> Result<(String, ListenAddress), String> {
 
 impl EndpointOptions {
     fn config(&self) -> Result<Config, Exit> {
-        // Never widened to all interfaces: the nodes may be insecure, or trust the endpoint's
-        // address.
+        // Listen only on the given addresses, never on all interfaces, because the nodes may run
+        // with `--insecure` or trust connections from the endpoint's address.
         let mut listeners = vec![(Service::Writer, self.writer_addr.exactly("--writer-addr"))];
         listeners.extend(
             self.reader_addr.iter().map(|one| (Service::Reader, one.exactly("--reader-addr"))),

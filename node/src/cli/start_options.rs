@@ -105,8 +105,9 @@ pub struct StartOptions {
     /// if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
-    /// Least time without word from a leader before this node starts or joins an election, 300ms to 1min. Longer times
-    /// tolerate longer stalls, and delay the failover from a silent machine.
+    /// Minimum time without a message from the leader before this node starts or joins an election,
+    /// 300ms to 1min. Longer times tolerate longer stalls, but delay the failover from an
+    /// unresponsive machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
     /// Move the votes of a node that has been silent for TIME to other nodes, and remove it if it is ephemeral; at least
@@ -199,7 +200,8 @@ pub struct StartOptions {
     /// Refuse commits (53100) when free disk space falls below this; reads continue.
     #[arg(long, env = "QUORATE_DISK_RESERVE", default_value = "512MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub disk_reserve: u64,
-    /// Journal kept for a node that is down; beyond it, that node copies its rows again [default: 1GiB, or the size of storage if larger]
+    /// Maximum size of the journal kept for a node that is down. A node that falls further behind
+    /// copies its rows again [default: 1GiB, or the size of storage if larger]
     #[arg(long, env = "QUORATE_MAX_JOURNAL_RETENTION", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_journal_retention: Option<u64>,
     /// Maximum number of client connections; further ones are refused (53300).
@@ -211,7 +213,8 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub max_connections: usize,
-    /// For tests: draw the thresholds for spilling, batches and caches small, and default to the shortest leases.
+    /// For tests: use small random thresholds for spilling, batches and caches, derived from SEED,
+    /// and default to the shortest leases.
     #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]
     pub tiny_thresholds: Option<NonZeroU64>,
     #[command(flatten)]
@@ -232,7 +235,7 @@ pub struct StartOptions {
     /// Shut down gracefully when the parent process exits.
     #[arg(long)]
     pub end_with_parent: bool,
-    /// The options that a blue/green deployment carries, as they were written.
+    /// The options that a blue/green deployment copies from blue to green, as unparsed text.
     #[arg(skip)]
     pub carried: rollout::options::Options,
 }

@@ -66,7 +66,8 @@ impl CheckService {
             };
         };
         if self.role == Role::Gateway {
-            // A gateway cannot pin versions on the nodes that it reads from.
+            // A gateway cannot pin row versions on the nodes that it reads from, so limit the
+            // snapshot to half the maximum transaction age.
             request.snapshot_age = request.snapshot_age.min(services.config.transaction_age / 2);
         }
         check::run(services, &request, reporter)

@@ -56,7 +56,8 @@ pub fn serve(
     runtime::spawn(web_console::serve(listener, routes.merge(report), host));
 }
 
-/// Slots follow cluster time, so that the samples of different nodes line up.
+/// The time that assigns the console's history samples to time slots. It is cluster time, so that
+/// the samples of different nodes line up.
 fn cluster_time(status: &NodeStatus) -> Duration {
     Duration::from_nanos(status.member.clock().now().latest.0)
 }

@@ -50,7 +50,8 @@ impl Endpoints {
     }
 }
 
-/// Adds the route, and records the reports that come with the requests to `router`.
+/// Adds `GET /api/v1/endpoints` to `router`, and records the report that an endpoint attaches to
+/// its requests for the existing routes.
 pub fn track(router: Router) -> Router {
     let endpoints = Shared::default();
     router

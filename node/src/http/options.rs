@@ -1,4 +1,5 @@
-//! `GET /api/v1/options`: the options of this node that a blue/green deployment carries and compares. None is a secret.
+//! `GET /api/v1/options`: the options of this node that a blue/green deployment copies and
+//! compares. They contain no secrets.
 
 use admin::api::OPTIONS_PATH;
 use axum::{Json, Router};

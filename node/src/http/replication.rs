@@ -20,7 +20,8 @@ use topology::Topology;
 
 use super::token::authorize;
 
-/// Endpoints poll several times a second, and drivers every few seconds.
+/// A topology request counts as recent for this long. Endpoints poll several times a second, and
+/// drivers every few seconds.
 const POLLING_PERIOD: Duration = Duration::from_secs(5);
 
 static LAST_POLL: Mutex<Option<Instant>> = Mutex::new(None);

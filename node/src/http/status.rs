@@ -145,8 +145,8 @@ impl NodeStatus {
             && !self.disk_of(node).is_some_and(is_unusable)
     }
 
-    /// Whether another SQL node has a usable disk. If all disks are full, all nodes stay ready,
-    /// because they still serve reads.
+    /// Whether another SQL node has a usable disk. A node with a full disk reports itself as not
+    /// ready only in that case: if all disks are full, all nodes stay ready to serve reads.
     fn has_working_peer(&self) -> bool {
         self.member.membership().nodes().iter().any(|one| {
             one.node != self.node_id

@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use query_processor::Services;
 use query_processor::peers::{self, Request, Response, SessionFilter};
 
-/// `services` stays empty on a node that serves no SQL.
+/// Builds the route. `services` is never set on a node that serves no SQL.
 pub fn router(services: Arc<OnceLock<Arc<Services>>>) -> Router {
     Router::new().route(TRANSACTIONS_PATH, axum::routing::get(answer)).with_state(services)
 }

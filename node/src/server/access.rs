@@ -179,8 +179,8 @@ impl Access {
         has_certificates
     }
 
-    /// Applies the current certificates with the previous rules. The status already warns of
-    /// unusable certificates.
+    /// Applies the current certificates and keeps the active `pg_hba.conf` rules. A failure is only
+    /// logged at debug level, because the node's status already warns of unusable certificates.
     fn apply_certificates(&self) {
         let text = self.active.lock().rules.clone();
         if let Err(error) = self.enforce(text) {

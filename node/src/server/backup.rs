@@ -46,7 +46,8 @@ impl Cluster for MemberCluster {
 
     fn broadcast(&self, report: Bytes) {
         for node in self.member.membership().peers() {
-            // The next report replaces a lost one. Binaries without the service ignore them.
+            // Errors are ignored, because the next report replaces a lost one. Older binaries
+            // without the backup service ignore reports.
             let route = Route { node, class: Class::Control, service: ServiceId::Backup };
             let _ = self.member.network().notify(route, report.clone());
         }
@@ -132,8 +133,8 @@ pub fn start(
     Ok(service)
 }
 
-/// Turns off the archive that a detached copy has inherited. All `--archive` options of this start
-/// then count as changed.
+/// Turns off the archive that a detached copy of a data directory inherited from its original. Also
+/// clears the stored `--archive` options, so that those given at this start are applied as changes.
 pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
     server.status.backup.configure(&off, IfUnavailable::Accept).await?;

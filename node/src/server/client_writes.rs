@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_of_client_write_and_forbid_wins() {
+    fn client_write_and_forbid_are_mutually_exclusive() {
         let (written, unused) = (ClientWrites::default(), ClientWrites::default());
         for writes in [&written, &unused] {
             assert!(writes.admit(), "the catalog is initialized");

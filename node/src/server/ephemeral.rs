@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use membership::{ChangeError, Command, Member};
 
-/// After this timeout, as without a quorum, the node stops but stays a member, and can restart on
-/// its directory.
+/// How long the node tries to leave the cluster. If it cannot, for example without a quorum, it
+/// stops but stays a member, and can restart on the same data directory.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 

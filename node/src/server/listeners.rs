@@ -59,7 +59,8 @@ impl Listeners {
         Ok(listeners)
     }
 
-    /// These are not errors: a proxy may serve the address, or all clients may be local.
+    /// Warns about addresses that other hosts cannot reach. They are not errors, because a proxy
+    /// may forward to the address, or all clients may be local.
     fn warn_of_unreachable_addresses(&self, options: &StartOptions) -> Result<(), Exit> {
         let nodes = address_of(&self.nodes)?;
         if nodes.ip().is_loopback() {

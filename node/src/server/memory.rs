@@ -33,7 +33,8 @@ fn default_node_bytes(available: u64, caches: u64) -> u64 {
 /// The least of the machine's RAM, the control group's limit and the process's resource limits.
 pub fn available_bytes() -> Option<u64> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    // Stacks and the allocator reserve much address space that they never touch.
+    // Count only half of a resource limit, because thread stacks and the allocator reserve much
+    // address space that they never touch.
     let rlimit = |resource| getrlimit(resource).current.map(|bytes| bytes / 2);
     let cgroup = cgroup_bytes(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
     let ram = ram_bytes(&read("/proc/meminfo"));

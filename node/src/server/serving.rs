@@ -24,7 +24,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Endpoints are assumed to have rerouted when no client has connected for this long. They poll
 /// four times a second.
 const REROUTED_AFTER: Duration = Duration::from_secs(1);
-/// The limit on that wait, because clients that connect directly may keep arriving.
+/// The longest time to wait for endpoints to reroute. The wait needs a limit, because clients that
+/// connect directly may keep arriving.
 const REROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
@@ -101,7 +102,7 @@ impl SqlAddress {
 /// The node's SQL listeners. Witnesses and storage nodes have none.
 pub struct SqlListener {
     pub addresses: Vec<SqlAddress>,
-    /// The listeners that were bound at the start, in the same order.
+    /// The sockets that were bound at startup, in the order of `addresses`.
     pub bound: Vec<TcpListener>,
     /// Starts a gateway on the listeners.
     pub open: OpenGateway,
@@ -157,7 +158,8 @@ pub async fn serve(
             if let Some(gateway) = &gateway {
                 tokio::select! {
                     () = until_rerouted(gateway) => {}
-                    // `quorate node drain` may have returned already, so this is an ordinary stop.
+                    // `quorate node drain` may already have returned to the operator, so treat a
+                    // signal here as an ordinary stop, not as a forced one.
                     () = stops.wait() => break,
                 }
             }

@@ -112,7 +112,8 @@ pub async fn new_identity(
     })
 }
 
-/// A copy ignores the `--standby-of` that it shares with its original.
+/// The `--standby-of` addresses. Empty for a copied data directory, which must not replicate from
+/// the primary of its original.
 fn upstream(options: &StartOptions, directory: &DataDirectory) -> Vec<String> {
     match directory.provenance {
         Provenance::Original => options.standby.addresses(),
@@ -157,8 +158,8 @@ fn failed(error: replication::Error) -> Exit {
     Exit::failure(format!("could not start replication: {error}"))
 }
 
-/// Initializes replication, and waits until a standby's rows are seeded. Returns the argument for
-/// [`until_reseeded`].
+/// Initializes replication, and waits until a standby has its initial copy of the rows. Returns the
+/// number of that seeding run, to be passed to [`until_reseeded`].
 pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let replication = &status.replication;
@@ -205,9 +206,9 @@ pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     }
 }
 
-/// Checks only addresses that are new in `--standby-of`. Another database at a previously accepted
-/// address means that the primary has lost its data or was replaced. This cluster may then have the
-/// only copy, so it keeps serving.
+/// Fails if a new address in `--standby-of` belongs to another global database. Addresses that were
+/// accepted earlier are not checked again: another database there means that the primary has lost
+/// its data or was replaced. This cluster may then have the only copy, so it keeps serving.
 async fn check_upstream(server: &Server) -> Result<(), Exit> {
     let (addresses, replication) =
         (upstream(&server.options, &server.directory), &server.status.replication);
@@ -226,8 +227,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
         if !new.is_empty() {
             let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
             let own = replication.status();
-            // After a promotion this cluster keeps serving: another database may now have the old
-            // primary's address.
+            // Skip the check if this cluster has been promoted to primary, because another database
+            // may now have the old primary's address.
             if own.global_id != primary.global_id.to_string()
                 && own.role != topology::ClusterRole::Primary
             {
@@ -245,8 +246,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Resolves with a restart when the standby is seeded again, because sessions, caches and reserved
-/// sequence values would be stale.
+/// Completes with a restart request when the standby begins to copy the primary's rows again,
+/// because sessions, caches and reserved sequence values would then be stale.
 pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     if !server.directory.identity.role.serves_sql() {
         return std::future::pending().await;

@@ -166,8 +166,9 @@ fn member_config(
     }
 }
 
-/// Opens the roles. If corrupt or missing files prevent that, the error is the restart that
-/// rejoins, provided that a peer releases this node.
+/// Opens the node's roles. If corrupt or missing files prevent that, asks the peers for permission
+/// to replace this node. If one agrees, the returned error requests a restart, after which the node
+/// rejoins the cluster.
 async fn open_member(
     config: MemberConfig,
     directory: &DataDirectory,
@@ -205,8 +206,8 @@ fn configure_security(
         address_overrides: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
-    // Set before the first connection, so that a lost voter that returns is rejected before it can
-    // become leader.
+    // Register the nodes that a quorum recovery declared lost before any connection opens. A lost
+    // voter that returns is then rejected before it can become leader.
     directory
         .identity
         .lost_nodes

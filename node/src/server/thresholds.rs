@@ -42,7 +42,8 @@ pub fn row_cache(normal: RowCacheOptions) -> RowCacheOptions {
     }
 }
 
-/// Changes nothing unless thresholds are tiny.
+/// Applies `--tiny-thresholds` to the configuration of the node's roles. Without that option, the
+/// roles get their defaults.
 pub struct ThresholdHooks;
 
 impl Hooks for ThresholdHooks {

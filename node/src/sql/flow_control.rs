@@ -1,11 +1,13 @@
-//! Keeps bulk loads and large transactions from running ahead of storage, on this node and on the others.
+//! Keeps bulk loads and large transactions from running ahead of storage, on this node and on the
+//! others.
 //!
 //! A commit waits for a journal quorum, but not for other nodes to apply it, nor for compaction. A
-//! node that falls behind with either cannot give its clients a snapshot. So a large internal
-//! commit first waits until the other members have reached the watermark that this node had half a
-//! second ago, and until no storage engine is congested.
+//! node that falls behind in applying or compacting cannot give its clients a snapshot. So a large
+//! internal commit first waits until the other members have reached the watermark that this node
+//! had half a second ago, and until no storage engine is congested.
 //!
-//! Each wait is short, because leases and the claims of jobs are renewed only by commits.
+//! Each wait is kept short, because leases and job claims are renewed only by commits and could
+//! expire during a long wait.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,8 +60,9 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// The probe that a commit must wait for: an overdue one, or a new one if the last found
-    /// congestion. Sends a probe when one is due.
+    /// Returns the probe that a commit must wait for, if any. That is the last probe if it is still
+    /// unanswered after `PROBE_INTERVAL`, or a new probe if the last one found congestion. Also
+    /// sends the periodic probe when it is due.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {

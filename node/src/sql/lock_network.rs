@@ -130,9 +130,11 @@ impl LockService {
         self.heartbeats.disk_health(self.membership.node_id()) == Some(DiskHealth::Stalled)
     }
 
-    /// A session on a stalled node cannot finish its transaction: storage applies no commits, or
-    /// Raft cannot store the new term and so hides the new leader. Its locks would block the other
-    /// nodes' sessions for a whole lease, or longer.
+    /// Releases the locks of this node's sessions if its disk is still stalled after `STALL_GRACE`.
+    ///
+    /// These sessions cannot finish their transactions: storage applies no commits, or Raft cannot
+    /// store the new term and so does not report the new leader. Their locks would block sessions
+    /// on other nodes for a whole lease, or longer.
     async fn release_if_still_stalled(self: Arc<Self>, own_locks: CopiedLocks) {
         tokio::time::sleep(STALL_GRACE).await;
         if self.is_disk_stalled() {

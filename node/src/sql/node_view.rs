@@ -128,7 +128,8 @@ impl View {
         rows.collect()
     }
 
-    /// The `sys.shards` row of a shard. Its journal's members are unknown while that is opening.
+    /// The `sys.shards` row of a shard. While the shard's journal is still opening, the row has
+    /// only the shard id.
     fn shard(&self, shard: ShardId) -> Vec<Datum> {
         let own = number(u64::from(shard.0));
         let Ok(status) = self.journals.status(JournalId(shard.0)) else { return vec![own] };

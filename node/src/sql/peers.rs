@@ -19,7 +19,8 @@ use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// For a node that failed the last request and the last heartbeat, so that it does not slow down every statement.
+/// The short request timeout for a node that failed both the last request and the last heartbeat.
+/// It keeps a dead node from slowing down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Lets this node send requests and answer them.
@@ -76,7 +77,9 @@ impl PeerNetwork for Client {
         nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()
     }
 
-    /// The leader of the key's shard, which follows the writers. If it serves no SQL, the first node that does.
+    /// The node that allocates values for the sequence with this key: the leader of the key's
+    /// shard, since leadership moves to where the writers are. If the leader serves no SQL or is
+    /// unreachable, the reachable SQL node with the lowest id is used.
     fn sequence_allocator(&self, key: &[u8]) -> u32 {
         let own = self.membership.node_id();
         let mut nodes = self.nodes();

@@ -24,13 +24,13 @@ const CONTENT: &str =
 
 #[derive(Args)]
 pub struct Options {
-    /// pgbench's scale: 100,000 accounts each.
+    /// pgbench's scale factor; each unit is 100,000 accounts.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     scale: u32,
     /// Length of one pgbench run.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     seconds: u32,
-    /// Runs with backup, and as many without.
+    /// Number of runs with backup enabled; as many are made without it.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
@@ -169,7 +169,8 @@ impl Bench<'_> {
         self.pgbench("plain", &plain, &load)?;
         let (_, load_lag) = self.pgbench("source", &source, &load)?;
         let (first_clone, _) = self.fork("clone", "loaded", &source)?;
-        // Checking the clone has filled the source's caches; this does the same for the other node.
+        // Comparing the clone with the source has warmed the source's caches. Run the same query on
+        // the node without backup, so that both start warm.
         self.compare(source.target(), plain.target())?;
         let run = ["-n", "-M", "prepared", "--max-tries=100", "-c", "8", "-j", "2", "-T", &seconds];
         let (mut rates, mut lag) = ([Vec::new(), Vec::new()], 0.0f64);

@@ -31,8 +31,8 @@ use crate::servers::Binaries;
 const REST: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
-/// The write after a kill has this many random keys, so that it needs the shards that the victim
-/// led.
+/// The number of rows in the INSERT that times a failover. With this many random keys, it almost
+/// certainly writes to the shards that the killed node led.
 const PROBE_ROWS: u64 = 32;
 
 #[derive(clap::Args)]

@@ -27,7 +27,7 @@ use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 
 #[derive(Args)]
 pub struct Options {
-    /// pgbench's scale: 100,000 accounts each.
+    /// pgbench's scale factor; each unit is 100,000 accounts.
     #[arg(long, default_value_t = 10)]
     scale: u32,
     /// How often each workload runs on each system.

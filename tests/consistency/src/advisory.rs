@@ -34,7 +34,7 @@ pub const SCHEMA: &str = "drop table if exists tickets;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     FirstStatement,
-    /// The transaction already has a snapshot.
+    /// The lock is taken after a read, so the transaction already has a snapshot.
     AfterRead,
     InFunction,
     SessionLock,
@@ -74,7 +74,9 @@ impl Advisory {
         FORMS.map(|form| (form, count(form) as u64))
     }
 
-    /// [`Form::AfterRead`] has no minimum, because under contention it may always fail with 40001.
+    /// Whether each way of taking the lock has committed often enough for `seconds` fault-free
+    /// seconds. [`Form::AfterRead`] is exempt, because under contention it may always fail with
+    /// 40001.
     pub fn has_enough(&self, seconds: u64) -> bool {
         let floor = seconds / SECONDS_PER_COMMIT;
         self.commits().iter().all(|(form, count)| *form == Form::AfterRead || *count > floor)

@@ -30,7 +30,7 @@ pub struct Campaign {
     /// The nodes of an existing cluster. If set, `layouts` is ignored.
     pub nodes: Vec<SocketAddr>,
     pub nemeses: Vec<Nemesis>,
-    /// Runs the nemeses as failure scenarios, on this kind of network.
+    /// If set, the nemeses run as failure scenarios (`--bad-days`) on this kind of network.
     pub bad_days: Option<Wiring>,
     /// The workloads of one group run concurrently.
     pub groups: Vec<Vec<Workload>>,
@@ -39,7 +39,7 @@ pub struct Campaign {
     pub clients: usize,
     /// The minimum time between two faults.
     pub pause: Duration,
-    /// A run of switchovers lasts until it has made this many.
+    /// The number of switchovers that a run with the switchover nemesis makes before it ends.
     pub switchovers: u64,
     pub seed: u64,
     /// The directory for the report, histories and logs.

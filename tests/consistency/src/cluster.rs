@@ -29,16 +29,17 @@ use crate::switchovers::Pair;
 const VOTERS: usize = 3;
 /// A node that has not hit its file size limit after this time is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
-/// Under write load, a node calls fsync within this time.
+/// How long a node may keep running while fsync fails. Under write load it calls fsync well within
+/// this time, and must then exit.
 const FAILED_LIMIT: Duration = Duration::from_secs(20);
 /// The file size limit is at most this far beyond the end of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
-/// The size of a disk that will be filled. `SPACE_LEFT` is less than the node's disk reserve, or
-/// nothing.
+/// The size of the file system for the full-disk fault. The fault leaves one of the `SPACE_LEFT`
+/// amounts free: less than the node's disk reserve, or nothing.
 const DISK_MEBIBYTES: u32 = 700;
 pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
-/// Nodes in separate namespaces cannot detect that they share a clock, and the machine may not run
-/// NTP.
+/// Options that give nodes a fixed clock bound. Nodes in separate network namespaces cannot detect
+/// that they share a clock, and the machine may not run NTP.
 const ONE_CLOCK: [&str; 2] = ["--max-clock-offset", "1ms"];
 
 /// A node that this process has started.
@@ -70,11 +71,11 @@ pub struct Cluster {
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     home_regions: Vec<String>,
-    /// A counter for the faults that take turns among nodes or variants.
+    /// A counter with which some faults rotate through the nodes or through their own variants.
     pub(crate) next: usize,
     /// Holds the fault injection library, certificates and binaries; removed on drop.
     pub(crate) folder: Option<TempDir>,
-    /// Only for switchovers.
+    /// The state of the primary and standby clusters. Present only in a switchover run.
     pub(crate) pair: Option<Pair>,
 }
 
@@ -128,7 +129,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node that joins `member`, or creates a new cluster without one.
+    /// Starts a node that joins the cluster of `member`. If `member` is `None`, the node creates a
+    /// new cluster.
     pub(crate) fn start_node(
         &self,
         spec: NodeSpec,
@@ -185,7 +187,7 @@ impl Cluster {
         }
     }
 
-    /// The links between the nodes, if they pass through this process.
+    /// The links between the nodes, if their traffic is relayed by this process.
     pub fn links(&self) -> Option<Links> {
         self.network.as_ref().map(|network| network.links.clone())
     }
@@ -196,7 +198,7 @@ impl Cluster {
         network.places[node.place].advertised.to_string()
     }
 
-    /// The network places that no node occupies.
+    /// The indexes in `Network::places` that no node uses.
     pub(crate) fn free_places(&self) -> impl Iterator<Item = usize> {
         let places = self.network.as_ref().map_or(0, |network| network.places.len());
         (0..places).filter(|place| self.nodes.iter().all(|node| node.place != *place))
@@ -288,7 +290,8 @@ impl Cluster {
         let serving = node.sql_target().unwrap_or(any);
         let LocalNode { server, faults, .. } = node;
         faults.failing_disk(true);
-        // An idle node does not sync, and the clients may have finished or be waiting.
+        // Force a write, because an idle node never calls fsync, and the workload's clients may
+        // have finished or be blocked.
         force_write(&serving);
         let ended = poll(FAILED_LIMIT, || (!server.is_running()).then_some(()));
         faults.failing_disk(false);

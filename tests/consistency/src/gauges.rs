@@ -25,8 +25,8 @@ const KINDS: [Kind; 4] = [
     Kind { what: "threads", of: |gauge| gauge.threads as f64, most: 512.0 },
     Kind { what: "disk, MiB", of: |gauge| gauge.disk as f64 / MIB, most: 8_192.0 },
 ];
-/// Use counts as a leak if, from the second third of a run to the last, it grows both by this
-/// factor and by `SHARE_OF_MOST` of the limit.
+/// A resource counts as leaking if its median use grows between the second and the last third of a
+/// run by this factor, and also by the fraction `SHARE_OF_MOST` of its limit.
 const GROWTH: f64 = 1.5;
 const SHARE_OF_MOST: f64 = 0.25;
 

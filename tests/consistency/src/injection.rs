@@ -21,14 +21,16 @@ use crate::timeline::{Fault, Timeline};
 const GAP_MS: std::ops::Range<u64> = 150..900;
 /// How often the clients' progress is checked between faults.
 const POLL: Duration = Duration::from_millis(10);
-/// The share of a storm's turns that kill a query processor. It is small because the supervisor
-/// backs off after crashes in close succession.
+/// The probability that one turn of `Nemesis::Storm` kills a query processor. It is small because
+/// the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
-/// The mixed nemesis has fourteen kinds of faults, each lasting a few seconds at most. A valid run
-/// shows one kind per `MIXED_LIMIT` plus twice the pause, up to `MIXED_KINDS` kinds.
+/// The time allowed for one fault of the mixed nemesis, which has fourteen kinds of faults of a few
+/// seconds each. A valid run must inject one more kind for every `MIXED_LIMIT` plus two pauses of
+/// its duration, up to `MIXED_KINDS` kinds.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
-/// Often longer than the lease of an advisory lock, and always shorter than the client timeout.
+/// The duration of a long pause. It often exceeds the lease of an advisory lock, and is always
+/// shorter than the client timeout.
 const LONG_PAUSE_MS: std::ops::Range<u64> = 6_000..13_000;
 
 /// The faults of a run, and what was observed during them.
@@ -46,8 +48,8 @@ pub struct FaultLog {
 }
 
 impl FaultLog {
-    /// The count that is compared with [`crate::Length::Counts`]. `replaced` returns the number of
-    /// query processors replaced during the run.
+    /// The number of faults that count towards the target in [`crate::Length::Counts`]. `replaced`
+    /// returns the number of query processors replaced during the run.
     fn counted(&self, nemesis: Nemesis, replaced: impl FnOnce() -> u64) -> u64 {
         match nemesis {
             Nemesis::Storm if self.timeline.is_empty() => 0,
@@ -73,8 +75,8 @@ impl FaultLog {
         }
     }
 
-    /// Returns a finding if too few faults happened for a run without anomalies to prove anything.
-    /// `pause` is the minimum time between two faults.
+    /// Returns a finding if the run injected too few faults, so that the absence of anomalies
+    /// proves nothing. `pause` is the minimum time between two faults.
     pub fn vacuity(
         &self,
         nemesis: Nemesis,
@@ -124,7 +126,8 @@ pub(crate) fn inject_faults(
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
         fault_log.wait_for(&cluster, progress, begun, is_due);
-        // Checked after the gap, because a clock jump lasts until the next one.
+        // Check for completion only after the wait. A clock jump stays in effect until the next
+        // fault, so the last one needs this wait to affect the clients.
         let is_complete = progress.wanted_faults().is_some_and(|wanted| {
             let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
             !fault_log.findings.is_empty() || fault_log.counted(nemesis, replaced) >= wanted
@@ -149,7 +152,8 @@ pub(crate) fn inject_faults(
                 &mut fault_log.availability,
             )
             .map(|()| true),
-            // The first kill is certain, so that a short storm has one.
+            // A storm kills a query processor on its first turn, so that even a short run has a
+            // kill. Later turns do so with probability `STORM_KILLS`.
             false
                 if kind == Nemesis::Storm
                     && !fault_log.timeline.is_empty()
@@ -159,15 +163,15 @@ pub(crate) fn inject_faults(
             }
             false => once(kind, &mut random, &mut cluster, controls, &mut fault_log.availability),
         };
-        // A node may have been replaced.
+        // The fault may have replaced a node, so point each proxy at the current address.
         for (controls, node) in controls.iter().zip(cluster.sql_targets()) {
             controls.redirect_to(node.address);
         }
         let is_over = kind == Nemesis::Switchover && outcome == Ok(false);
         match outcome {
             Ok(true) => fault_log.timeline.push(Fault { kind, from, to: begun.elapsed() }),
-            // A node that tore no write was killed instead. That counts as a fault, because a short
-            // run may have no time for another.
+            // No write was torn in time, so the node was killed instead. Record the kill as a
+            // fault, because a short run may have no time for another.
             Ok(false) if (nemesis, kind) == (Nemesis::Mixed, Nemesis::Torn) => {
                 fault_log.timeline.push(Fault { kind: Nemesis::Kill, from, to: begun.elapsed() });
             }

@@ -69,7 +69,8 @@ impl NodeSpec {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
     }
 
-    /// A region that consists of this zone alone. As a home region it keeps a leader in the zone.
+    /// A region name that is unique to this node's zone. Using it as a home region keeps a journal
+    /// leader in that zone.
     pub fn zone_as_region(self) -> String {
         format!("{}-{}", self.region, self.zone)
     }

@@ -16,8 +16,9 @@
 //! other than those for an unknown outcome. A failed transaction whose writes are seen later is a
 //! finding.
 //!
-//! *Floors* are minimum counts of commits, conflicts and dependencies. A run below them is invalid,
-//! because it could have missed anomalies.
+//! A workload's *minimum coverage*, called its *floors* in the code, is the required number of
+//! commits, conflicts and dependencies. A run with fewer is invalid, because it could have missed
+//! anomalies.
 //!
 //! | module | contents |
 //! | --- | --- |

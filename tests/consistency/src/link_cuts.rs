@@ -55,7 +55,8 @@ pub(crate) fn cut(
         stop.store(true, Ordering::Relaxed);
         probes.map(|probe| probe.join().expect("a probe does not panic"))
     });
-    // Without a reset, the delayed bytes arrive late.
+    // Half of the time, reset the connections, which discards the buffered bytes. Otherwise those
+    // bytes are delivered when the link heals.
     if random.random_bool(0.5) {
         links.cut(from, to);
     }

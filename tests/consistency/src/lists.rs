@@ -120,7 +120,8 @@ impl Lists {
         self.execute(session, plan, &paths, autocommit).await;
     }
 
-    /// Appends in one session, and reads the key in another as soon as that is acknowledged. True if the read lacks the value.
+    /// Appends a value in `writer`, and reads the key in `reader` as soon as the append is
+    /// acknowledged. Returns true if the read misses the value.
     pub(crate) async fn is_append_missed(
         &self,
         writer: &mut Session,
@@ -227,7 +228,9 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
     }
 }
 
-/// Whether an unfinished history will be above the floors at its end. Counts only grow, but the share of conflicts needs a margin.
+/// Whether a history that is still being recorded will meet the minimum counts in `floors` when it
+/// ends. Counts only grow, but the share of failed transactions can fall, so twice its minimum is
+/// required.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })

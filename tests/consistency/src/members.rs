@@ -17,7 +17,8 @@ use crate::cluster::{Cluster, LocalNode};
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// The findings of `quorate check` on each node. Release 0.1.0 lacks the command, and passes.
+    /// Runs `quorate check` on each node and returns the failures. Release 0.1.0 has no such
+    /// command, which does not count as a failure.
     pub(crate) fn damage(&self) -> Vec<String> {
         const EXIT_USAGE: i32 = 2;
         const EXIT_NOT_READY: i32 = 4;
@@ -54,8 +55,8 @@ impl Cluster {
         if !status.success() {
             return Err(format!("SIGTERM ended a drained node with {status}"));
         }
-        // `restart` waits for readiness, which a drained node never reports, so it is first
-        // undrained through another node.
+        // Undrain the stopped node through another node before restarting it. `restart` waits for
+        // readiness, which a drained node never reports.
         let other = (index + 1) % self.nodes.len();
         let taken_back = run_command(&self.nodes[other].server, &["node", "undrain", &number]);
         self.nodes[index].server.restart();

@@ -17,17 +17,20 @@ use self::model::{Model, ROWS};
 use crate::session::{Failure, Outcome, Row, Session, rows};
 
 const MIGRATION_GAP: Duration = Duration::from_millis(500);
-/// A migration may have to outlast a fault, or several.
+/// The response timeout during a migration. It is long, because a migration may span several
+/// faults.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Writers pause for up to this long, so that their commits are not in step.
 const THINK_TIME_MS: u64 = 30;
 /// At least one migration must finish per this many fault-free seconds.
 const SECONDS_PER_MIGRATION: u64 = 15;
-/// Dropped columns count towards the limit of 1,600, so the table is replaced after this many.
+/// The number of column copies after which the table is replaced. Each copy drops a column, and
+/// dropped columns count towards the limit of 1,600 per table.
 const COPIES_PER_TABLE: u64 = 100;
-/// One in this many index builds follows a large one that was rolled back.
+/// One in this many index builds is preceded by a large index build that is rolled back.
 const BUILDS_PER_ROLLBACK: u64 = 200;
-/// Makes that index larger than the 8 MiB that a transaction buffers before it writes ahead.
+/// The padding per row in the index that is rolled back. It makes the index larger than the 8 MiB
+/// that a transaction buffers in memory, so that entries are written before the commit.
 const PADDING_BYTES: usize = 9_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +145,8 @@ impl Migrations {
                 in_transaction(session, &script).await
             }
             Migration::AlterType => {
-                // An attempt with an unknown outcome may have changed it, and a change to the same type does nothing.
+                // Look up the column's current type. An earlier attempt with an unknown outcome may
+                // have changed it, and altering it to the same type would do nothing.
                 let current = format!("select pg_typeof(v) from {table} limit 1");
                 let Some(current) = session.autocommit(&current).await.1 else { return false };
                 let to = if current == [[Some("integer".to_owned())]] { "bigint" } else { "int" };

@@ -8,7 +8,8 @@ use tests::Options;
 use crate::layout::Layout;
 use crate::scenarios;
 
-/// Much longer than the latency between nodes, so that a missing commit wait causes an anomaly.
+/// The `--max-clock-offset` for clock faults. It is much longer than the latency between nodes, so
+/// that a missing commit wait causes an anomaly.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
 /// The clock bounds of the first three nodes, for the nemeses with unequal bounds.
@@ -130,8 +131,8 @@ impl Nemesis {
         Nemesis::Switchover,
     ];
 
-    /// Why the nemesis cannot run on this layout, if so. `None` as the layout is an existing
-    /// cluster.
+    /// The reason why the nemesis cannot run on `layout`, if there is one. A `layout` of `None`
+    /// stands for an existing cluster that this process did not start.
     pub fn missing(self, layout: Option<Layout>) -> Option<&'static str> {
         use Nemesis::{Bridge, Cancel, Cut, FullDisk, Loss, Members, OneWay, Part, Rolling};
         use Nemesis::{Slow, Stall};
@@ -171,7 +172,7 @@ impl Nemesis {
         matches!(self, Nemesis::Clock | Nemesis::ClockDrift | Nemesis::ClockJump | Nemesis::Mixed)
     }
 
-    /// The `--max-clock-offset` of the node at this place, if the nemesis needs one.
+    /// The `--max-clock-offset` of the node with network index `place`, if the nemesis needs one.
     pub fn clock_bound(self, place: usize) -> Option<Duration> {
         match self {
             Nemesis::ClockBounds | Nemesis::MixedLinks => {
@@ -203,7 +204,7 @@ impl Nemesis {
         self == Nemesis::FullDisk
     }
 
-    /// The options that the node at `place` needs for this nemesis.
+    /// The options that the node with network index `place` needs for this nemesis.
     pub fn options(self, place: usize) -> Options {
         let mut options = Options::adjudicators(4);
         if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed) {

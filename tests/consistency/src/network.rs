@@ -139,7 +139,7 @@ pub struct Place {
 pub struct Network {
     pub places: Vec<Place>,
     pub links: Links,
-    /// One per place; empty on loopback.
+    /// The network namespace of each entry of `places`. Empty if the nodes run on loopback.
     pub namespaces: Vec<Namespace>,
     end: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -208,12 +208,12 @@ async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Li
     while let Ok((stream, source)) = listener.accept().await {
         let (target, places, links) = (places[to].node, places.clone(), links.clone());
         tokio::task::spawn_local(async move {
-            // Retried, because `/proc/net/tcp` can omit entries when it changes during a read. The
-            // read is slow and nodes redial a dead peer constantly, so on this thread it would
-            // stall all links.
+            // Retry the lookup, because `/proc/net/tcp` can omit entries when it changes during a
+            // read. Run it on a blocking thread: the read is slow, and nodes redial a dead peer
+            // constantly, so on this thread it would stall all links.
             let find = move || (0..SENDER_TRIES).find_map(|_| sender(source, &places));
-            // Without a sender, the connection is not from a node, or its node has just been
-            // killed.
+            // If no sending node is found, drop the connection. It does not come from a node, or
+            // its node has just been killed.
             if let Ok(Some(from)) = tokio::task::spawn_blocking(find).await {
                 pass(stream, target, &links, from, to).await;
             }

@@ -7,25 +7,30 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// This many commits, plus `COMMITS_PER_SECOND` for each fault-free second, usually reach the
-/// floors.
+/// This many commits, plus `COMMITS_PER_SECOND` for each fault-free second, are usually enough for
+/// a workload to reach its minimum coverage.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
-/// On a busy machine a timed run continues for up to this long to reach its floors.
+/// How long a `Length::Time` run may be extended on a busy machine, so that the workloads reach
+/// their minimum coverage.
 const MAX_OVERTIME: Duration = Duration::from_secs(60);
-/// A counted run that has not reached its counts by then fails.
+/// A `Length::Counts` run fails if it has not reached its counts within this time.
 const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
-/// In a counted run each workload commits this often from the start of one fault to the start of the next, and before the first.
+/// In a `Length::Counts` run, each workload must make this many commits before the first fault, and
+/// between the starts of two consecutive faults.
 const COMMITS_PER_FAULT: u64 = 4;
-/// In a counted run each workload commits this often after the last fault is healed.
+/// In a `Length::Counts` run, each workload must make this many commits after the last fault is
+/// healed.
 const COMMITS_AFTER_FAULTS: u64 = 10;
 
-/// How long a run lasts. Either kind also continues until each workload has reached its floors.
+/// How long a run lasts. In both variants, the run also continues until each workload has reached
+/// its minimum coverage.
 #[derive(Clone, Copy, Debug)]
 pub enum Length {
     /// Faults follow each other for at least this long.
     Time(Duration),
-    /// This many faults are injected and healed, and each workload commits at least this often, on a machine of any speed.
+    /// Runs until `faults` faults have been injected and healed, and each workload has made at
+    /// least `commits` commits. The coverage is then the same on fast and slow machines.
     Counts { faults: u64, commits: u64 },
 }
 
@@ -37,7 +42,8 @@ impl Length {
         }
     }
 
-    /// The floors of the workloads are stated per second of undisturbed work. This is how many such seconds the run stands for.
+    /// The number of fault-free seconds that this run is equivalent to. The minimum coverage of
+    /// each workload is defined per fault-free second.
     pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
         match (self, nemesis) {
             (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
@@ -50,7 +56,8 @@ impl Length {
     }
 }
 
-/// Shared by the clients and the nemesis, which wait for each other.
+/// The progress of a run. The clients and the fault injector share it, because each waits for the
+/// other's counts.
 pub(crate) struct Progress {
     length: Length,
     undisturbed_seconds: u64,
@@ -65,8 +72,8 @@ pub(crate) struct Progress {
 #[derive(Default)]
 struct WorkloadProgress {
     commits: AtomicU64,
-    /// Stays set, so that all clients end together: a last remaining client could cause no
-    /// conflicts.
+    /// Once set, this is never cleared, so that all clients of the workload end together. A single
+    /// remaining client could not cause the required conflicts.
     is_complete: AtomicBool,
 }
 
@@ -103,7 +110,8 @@ impl Progress {
         let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
         match self.length {
             Length::Time(time) => {
-                // Counting the dependencies of a long history would stall all clients.
+                // For a workload with a history, use the commit count as an estimate of its
+                // coverage. Running the checker on a long history would stall all clients.
                 let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
                 let has_enough = || match work.has_history() {
                     true => has_commits,
@@ -125,7 +133,8 @@ impl Progress {
         }
     }
 
-    /// Whether the next fault would meet traffic of every workload, given their commits when the previous one began.
+    /// Whether every workload has committed enough since the previous fault began for the next one
+    /// to start. `commits_before` holds their commit counts at that time.
     pub fn is_fault_due(&self, commits_before: &[u64]) -> bool {
         let has_advanced = |(now, before): (&u64, &u64)| *now >= before + COMMITS_PER_FAULT;
         matches!(self.length, Length::Time(_))
@@ -152,7 +161,7 @@ impl Progress {
         self.have_clients_ended.load(Ordering::Relaxed)
     }
 
-    /// The finding for a counted run that ended at its deadline.
+    /// Returns a finding if a `Length::Counts` run hit its deadline before it reached its counts.
     pub fn missed_deadline(&self, faults_done: usize) -> Option<String> {
         let Length::Counts { faults, commits } = self.length else { return None };
         self.workloads.iter().any(|one| !one.is_complete.load(Ordering::Relaxed)).then(|| {
@@ -169,7 +178,7 @@ mod tests {
     use super::*;
     use crate::workload::Workload;
 
-    /// Few enough commits that the floors are zero.
+    /// A run with so few commits that no minimum coverage applies.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]
@@ -191,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn counted_fault_waits_for_commits_of_every_workload() {
+    fn next_fault_waits_for_commits_of_every_workload() {
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);
         assert!(!progress.is_fault_due(&[0, 0]));

@@ -17,7 +17,8 @@ use crate::concurrency::Mode;
 use crate::session::{Failure, Outcome, Session, number, rows};
 
 const COUNTERS: u64 = 4;
-/// Rows that are only locked and never updated. Their keys follow the counters'.
+/// The number of rows that are only locked and never updated. Their keys come after the keys of the
+/// counters.
 const MUTEXES: u64 = 2;
 /// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
@@ -57,7 +58,7 @@ impl Level {
 enum Form {
     /// SELECT with this locking clause, then UPDATE to the value read plus one.
     Select(&'static str),
-    /// The statement before the lock has seen an older version of the row.
+    /// The row is read before it is locked, so the transaction may have seen an older version.
     AfterRead,
     /// The lock is taken, released by ROLLBACK TO SAVEPOINT, and taken again.
     AfterRollback,
@@ -180,7 +181,8 @@ impl RowLocks {
 impl Attempt {
     fn choose(mode: Mode, random: &mut StdRng) -> Attempt {
         let form = *FORMS.choose(random).expect("there are forms");
-        // As in PostgreSQL, a lock that was waited for gives a new snapshot only at READ COMMITTED.
+        // `Form::Mutex` needs READ COMMITTED. As in PostgreSQL, only that level takes a new
+        // snapshot after waiting for a lock.
         let level = match form == Form::Mutex || random.random_bool(0.4) {
             true => Level::ReadCommitted,
             false => *Level::ALL.choose(random).expect("there are levels"),

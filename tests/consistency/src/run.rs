@@ -149,8 +149,8 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
         ended.push(client.await);
     }
     let took = begun.elapsed();
-    // This must precede propagating a client's panic, or the runtime would wait for the nemesis
-    // forever.
+    // Signal the end before a client's panic is propagated below. Otherwise the runtime would wait
+    // forever for the fault injector.
     progress.mark_clients_ended();
     let mut transactions = vec![0; works.len()];
     for (slot, tried) in ended.into_iter().enumerate() {

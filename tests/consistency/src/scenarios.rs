@@ -78,7 +78,7 @@ pub struct Availability {
     pub leaders_hit: u64,
     /// The longest commit on a healthy node during a fault; `None` if no node was healthy.
     pub longest: Option<Duration>,
-    /// Ends of cut links that did not commit during the cut.
+    /// The number of times that a node at either end of a cut link failed to commit during the cut.
     pub stopped_ends: u64,
 }
 
@@ -106,7 +106,8 @@ struct Scenario<'a> {
     form: usize,
 }
 
-/// Runs one scenario, from a healthy cluster to a healthy cluster. `seed` selects the first form.
+/// Runs one scenario, and requires a healthy cluster before and after it. `seed` selects which of
+/// the fault's two variants comes first.
 pub(crate) fn once(
     nemesis: Nemesis,
     turn: usize,
@@ -121,7 +122,8 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // Two consecutive turns cover both forms, and three cover both on a leader.
+    // The first two turns cover both variants of the fault. The first three cover both with a
+    // leader as the victim.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
@@ -242,7 +244,8 @@ struct Exit {
 }
 
 impl Exit {
-    /// Runs `cause` and requires this exit. A node that does not exit is killed.
+    /// Runs `cause`, and requires the node to exit with the expected code and log message. A node
+    /// that does not exit is killed.
     fn follows(&self, server: &mut Server, cause: impl FnOnce(&mut Server)) -> Result<(), String> {
         let Exit { code, words } = self;
         let lines_before = server.log().lines().count();
@@ -260,7 +263,7 @@ impl Exit {
         Err(format!("instead of exit {code} with {words:?}, {status}: {last}"))
     }
 
-    /// Starts the node and requires this exit.
+    /// Starts the node, and requires it to exit with the expected code and log message.
     fn ends_start(&self, server: &mut Server) -> Result<(), String> {
         self.follows(server, Server::spawn).map_err(|finding| format!("at a start: {finding}"))
     }

@@ -17,8 +17,8 @@ use rand::rngs::StdRng;
 
 use crate::session::{Outcome, Session, number};
 
-/// Larger than the distance that `nextval` and the nodes' reserved blocks cover between two calls
-/// of `setval`.
+/// How far each `setval` advances the sequence. It exceeds the values that `nextval` and the nodes'
+/// reserved blocks can use between two calls, so the sequence never moves backwards.
 const JUMP: u64 = 1 << 32;
 /// Each operation must succeed at least once per this many fault-free seconds.
 const SECONDS_PER_OPERATION: u64 = 10;

@@ -12,7 +12,8 @@ use crate::authority::HOST;
 use crate::concurrency::Mode;
 use crate::timeline::Log;
 
-/// Longer than any pause of a nemesis. After it, the outcome of a COMMIT is unknown.
+/// How long a client waits for a response; longer than any pause that a nemesis injects. A COMMIT
+/// that times out has an unknown outcome.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(30);

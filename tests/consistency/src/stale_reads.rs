@@ -1,18 +1,19 @@
 //! The negative control: causes stale reads, which the checkers must then find in the recorded history.
 //!
-//! A snapshot is the reading node's `latest`, however far its storage has got, and a commit is acknowledged when its leader's
-//! `earliest` has passed its timestamp. So a read misses an acknowledged write exactly if it begins on a node whose clock has not
-//! reached that timestamp. The control arranges this:
+//! A snapshot's timestamp is the upper bound (`latest`) of the reading node's clock, regardless of
+//! what its storage has applied. A commit is acknowledged once the lower bound (`earliest`) of its
+//! leader's clock has passed the commit timestamp. So a read misses an acknowledged write exactly
+//! if it begins on a node whose clock has not reached that timestamp. This module arranges that:
 //!
 //! | condition | arrangement |
 //! | --- | --- |
-//! | the reader trusts its wall clock | it has `--max-clock-offset`, and lags by less than makes it measure or exit |
+//! | the reader trusts its wall clock | it has `--max-clock-offset`, and lags too little to distrust its clock or exit |
 //! | the commit waits on another clock | of two nodes only the first votes, so the reader never leads |
 //! | the reader's session did not commit the write | the writer is connected to the first node |
 //! | the read begins within the lag | it is sent as soon as the write is acknowledged |
 //!
-//! The lag takes effect at the reader's next clock probe, and a stalled commit can outlast it. So writes and reads alternate until
-//! the client has itself seen enough reads miss their write.
+//! The lag takes effect only at the reader's next clock probe, and a stalled commit can take longer
+//! than the lag. So writes and reads alternate until the client has seen enough stale reads.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -30,7 +31,8 @@ use crate::timeline::{Log, Timeline};
 use crate::verdict::Report;
 use crate::workload::{Work, Workload};
 
-/// A node stops trusting a wall clock that is more than 500 ms and twice its bound from cluster time.
+/// How far the reader's clock is set back. It must not be more, because a node stops trusting a
+/// wall clock that differs from cluster time by more than 500 ms and twice its bound.
 const LAG: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(120);
 const WRITER: usize = 0;

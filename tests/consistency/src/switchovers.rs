@@ -21,7 +21,8 @@ const WRITES_PER_EPOCH: u64 = 10;
 const WRITES_LIMIT: Duration = Duration::from_secs(60);
 const WRITES_METRIC: &str = "quorate_txn_total{type=\"rw\",outcome=\"committed\"} ";
 
-/// The first half of the cluster's nodes is the first primary, and the second half its standby.
+/// The state of a switchover run. The first half of `Cluster::nodes` starts as the primary cluster,
+/// and the second half as its standby.
 pub(crate) struct Pair {
     pub(crate) endpoint: Endpoint,
     /// The switchovers still to make. Clients run until it is zero.
@@ -58,7 +59,8 @@ impl Cluster {
         cluster
     }
 
-    /// False if all switchovers have been made.
+    /// Makes one switchover, and waits until clients have written to the new primary. Returns false
+    /// if no switchovers remain.
     pub(crate) fn switch_over(&mut self) -> Result<bool, String> {
         let pair = self.pair.as_mut().ok_or("switchovers need a standby")?;
         if pair.remaining.load(Ordering::Relaxed) == 0 {

@@ -123,7 +123,7 @@ impl Work {
         }
     }
 
-    /// One transaction, or a few.
+    /// Runs one step of the workload, which consists of one or a few transactions.
     pub async fn step(&self, session: &mut Session, random: &mut StdRng) {
         match self {
             Work::Lists(work) => work.step(session, random).await,
@@ -152,7 +152,7 @@ impl Work {
             Work::Migrations(work) => work.finish(session).await,
             Work::Advisory(work) => work.finish(session).await,
             Work::RowLocks(work) => work.finish(session).await,
-            // Each result was checked when it arrived.
+            // No final read is needed, because each result was checked when it arrived.
             Work::Sequences(_) => Ok(()),
         }
     }
@@ -162,7 +162,7 @@ impl Work {
         matches!(self, Work::Lists(_) | Work::Registers(_))
     }
 
-    /// Whether the workload has reached its floors.
+    /// Whether the workload has reached its minimum coverage for `seconds` fault-free seconds.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
             Work::Lists(work) => work.has_enough(seconds),
@@ -177,7 +177,7 @@ impl Work {
         }
     }
 
-    /// Runs the checker, with the floors for `seconds` fault-free seconds.
+    /// Runs the checker, and requires the minimum coverage for `seconds` fault-free seconds.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
             Work::Lists(work) => work.evaluate(seconds),

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consistency::{Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, Wiring, Workload};
 
-/// The minimum commits per workload and run. On a fast machine the faults take longer than these
-/// commits.
+/// The minimum number of commits per workload and run. A fast machine reaches it before all faults
+/// are injected, and so commits more.
 const COMMITS: u64 = 60;
 const COMMITS_WITHOUT_FAULTS: u64 = 150;
 
@@ -35,8 +35,8 @@ fn run_valid(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     (report, cluster)
 }
 
-/// Runs all transaction workloads under each nemesis in turn, with its number of faults. The nodes
-/// get the options of `started_for`, which must cover all of them.
+/// Runs all transaction workloads under each of `nemeses` in turn, with the given number of faults.
+/// The nodes start with the options of `started_for`, which must suit every one of `nemeses`.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
     let mut cluster = Cluster::start(layout, started_for);
     for (nemesis, faults) in nemeses {

@@ -8,7 +8,7 @@ use super::compare::{FIRST_OWN_OID, hex};
 use super::wire::{Answer, Column, Diagnostic, Row};
 
 const NULL: &str = "\\N";
-/// Keeps white space away from the end of a line, where editors remove it.
+/// Stands for an empty field. Without it a line could end in white space, which editors remove.
 const EMPTY: &str = "\\E";
 /// Stands for the OID of any user-defined type.
 const USER_TYPE: &str = "user";

@@ -24,7 +24,8 @@ impl Answers {
         Answers { corpus: folder.join("corpus"), answers: folder.join("answers") }
     }
 
-    /// The answers by file and statement. Fails unless they are for exactly these statements.
+    /// Reads the stored answers, indexed by file and statement. Fails if they were recorded for
+    /// other statements than those in `scripts`.
     pub fn read(&self, scripts: &[Script]) -> Result<Vec<Vec<Response>>, String> {
         let mut problems = Vec::new();
         let mut responses = Vec::new();
@@ -40,7 +41,8 @@ impl Answers {
         Ok(responses)
     }
 
-    /// Fails unless the stored answers are those of `current`, whichever release wrote them.
+    /// Fails if the stored answers differ from PostgreSQL's `current` answers. The release that is
+    /// recorded in each file is not compared.
     pub fn check(&self, scripts: &[Script], current: &Reference) -> Result<(), String> {
         let problems = scripts.iter().zip(&current.responses).filter_map(|(script, responses)| {
             self.check_file(script, responses, &current.version).err()
@@ -58,7 +60,8 @@ impl Answers {
         }
         let mut changed = 0;
         for (script, responses) in scripts.iter().zip(&current.responses) {
-            // A file that is current keeps its version, so a minor release shows only the answers that it changes.
+            // Leave an up-to-date file untouched, including its version line. After a minor
+            // PostgreSQL release, the diff then shows only the answers that changed.
             if self.check_file(script, responses, version).is_ok() {
                 continue;
             }

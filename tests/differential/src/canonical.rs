@@ -10,7 +10,8 @@ use super::wire::{Answer, Diagnostic};
 const FIRST_UNSTABLE_OID: u32 = 10_000;
 /// `record` and its array type. Their binary format holds the OID of each field's type.
 const RECORD_TYPES: [u32; 2] = [2249, 2287];
-/// `regclass` and the other OID alias types, each followed by its array type. They are names in text and OIDs in binary.
+/// `regclass` and the other OID alias types, each followed by its array type. Their values are
+/// names in the text format, but OIDs in the binary format.
 const OID_ALIAS_TYPES: [u32; 22] = [
     24, 1008, 2202, 2207, 2203, 2208, 2204, 2209, 2205, 2210, 2206, 2211, 3734, 3735, 3769, 3770,
     4089, 4090, 4096, 4097, 4191, 4192,
@@ -35,7 +36,8 @@ pub fn has_result_set(outcome: &Outcome) -> bool {
 pub fn text(sql: &str, mut answer: Answer) -> Answer {
     if let Some(error) = &mut answer.error {
         mask_catalog_key(error);
-        // How much is sent before an error depends on the plan.
+        // Discard partial output, because how much a server sends before an error depends on the
+        // plan.
         answer.columns.clear();
         answer.rows.clear();
         answer.copied.clear();
@@ -109,7 +111,8 @@ fn for_each_element(array: &mut [u8], visit: fn(&mut [u8])) -> Option<()> {
     Some(())
 }
 
-/// PostgreSQL finds some duplicate objects through a unique index of its catalog, and then shows a key with OIDs.
+/// Masks the OIDs in the detail of a unique violation on a catalog index. PostgreSQL reports some
+/// duplicate objects that way, and the OIDs in the key vary between runs.
 fn mask_catalog_key(error: &mut Diagnostic) {
     if error.code != UNIQUE_VIOLATION || !error.message.contains("constraint \"pg_") {
         return;

@@ -55,7 +55,7 @@ pub struct Options {
     /// Show the listed differences too.
     #[arg(long)]
     listed: bool,
-    /// Write the rates that are reached to rates.toml, where they are higher or the area is new.
+    /// Update rates.toml with each area's pass rate if it has risen or the area is new.
     #[arg(long)]
     record: bool,
     #[command(flatten)]
@@ -159,7 +159,7 @@ fn report_differences(
     if unlisted > 0 {
         return Err(format!("{unlisted} differences are neither fixed nor listed in known.toml"));
     }
-    // Single files do not give the pass rate of their area.
+    // Skip the rate check if single files were selected, because a pass rate covers a whole area.
     if options.only.iter().any(|name| name.contains('/')) {
         return Ok(());
     }
@@ -186,7 +186,8 @@ fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), Strin
 
 fn differences(sql: &str, postgres: &Response, quorate: &Response) -> Vec<Difference> {
     let mut found = compare(sql, &postgres.text, &quorate.text);
-    // Rows that differ as text would be reported twice.
+    // Compare the binary results only if the text results agree. Otherwise the same difference
+    // would be reported twice.
     if found.is_empty()
         && let (Some(postgres), Some(quorate)) = (&postgres.binary, &quorate.binary)
     {

@@ -214,7 +214,7 @@ impl Round<'_> {
             return;
         }
         let found = compare(sql, &left, &right);
-        // Error positions and message texts are left to the corpus.
+        // Ignore differences in error positions and message texts. The corpus run compares those.
         let is_wrong =
             |name: &str| matches!(name, "lost" | "rows" | "sqlstate" | "tag" | "columns");
         if let Some(difference) = found.iter().find(|one| is_wrong(one.kind.name())) {
@@ -245,8 +245,8 @@ impl Round<'_> {
     }
 }
 
-/// Removes trailing zeros and the sign of zero, because SQL does not specify which of two equal
-/// numbers represents a group.
+/// Removes trailing zeros and the sign of zero. SQL does not specify which of two equal numbers,
+/// such as 1.0 and 1.00, a GROUP BY or DISTINCT returns.
 fn normal(outcome: Outcome) -> Outcome {
     outcome.map(|mut answer| {
         let is_numeric: Vec<bool> = answer
@@ -254,7 +254,8 @@ fn normal(outcome: Outcome) -> Outcome {
             .first()
             .map(|columns| columns.iter().map(|column| column.type_oid == NUMERIC_OID).collect())
             .unwrap_or_default();
-        // Whether PostgreSQL reports a type modifier depends on its constant folding.
+        // Ignore type modifiers, because whether PostgreSQL reports one depends on its constant
+        // folding.
         for column in answer.columns.iter_mut().flatten() {
             column.modifier = -1;
         }

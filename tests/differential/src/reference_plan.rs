@@ -269,7 +269,8 @@ enum Verdict {
 fn verdict(reference: &Rows, normal: &Rows) -> Verdict {
     match (reference, normal) {
         (Err(Failure::Broken(_)), _) | (_, Err(Failure::Broken(_))) => Verdict::Differ,
-        // A rewrite may avoid an error, but must not add one.
+        // Only the reference plan may fail on its own: an optimization may avoid an error, but must
+        // not introduce one.
         (Err(Failure::Refused(_)), _) => Verdict::Refused,
         (Ok(_), _) if reference == normal => Verdict::Agree,
         (Ok(_), _) => Verdict::Differ,
@@ -296,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_reference_plan_may_fail_alone() {
+    fn verdict_accepts_reference_plan_error_but_not_normal_plan_error() {
         let (none, one): (Rows, Rows) = (Ok(Vec::new()), Ok(vec![vec![None]]));
         let refused: Rows = Err(Failure::Refused(String::new()));
         let broken: Rows = Err(Failure::Broken(String::new()));

@@ -12,7 +12,8 @@ use super::servers::Instance;
 use super::side::Side;
 use super::wire::{Address, Connection};
 
-/// Objects outside of the system catalogs. Others, such as indexes and extensions, depend on one of these.
+/// Lists the user-created objects. Kinds that are not listed, such as indexes and extensions,
+/// always depend on a listed object.
 const USER_OBJECTS: &str = "
     select pg_describe_object(tableoid, oid, 0) from (
         select tableoid, oid from pg_authid union all select tableoid, oid from pg_database

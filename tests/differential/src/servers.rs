@@ -54,7 +54,8 @@ impl Instance {
         let folder = temporary_folder()?;
         let [sql, http, node] = distinct_ports()?;
         let mut command = Command::new(program);
-        // The caller's options could change the answers, or name a real archive or cluster.
+        // Remove the inherited `QUORATE_*` variables. They could change the answers, or name a real
+        // archive or cluster.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
@@ -81,7 +82,8 @@ impl Instance {
         }
         let command = |name: &str| {
             let mut command = Command::new(programs.join(name));
-            // These variables set the defaults that RESET returns to.
+            // Fix `TZ` and `PGDATESTYLE`, because they set the server's defaults, which RESET
+            // returns to.
             command.current_dir(&base).env("TZ", "UTC").env_remove("PGDATESTYLE");
             if let Some((user, group)) = user {
                 command.uid(user).gid(group);

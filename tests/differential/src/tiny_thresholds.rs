@@ -26,7 +26,7 @@ impl Options {
         ]
     }
 
-    /// Adds the flag that replays the run to a failure message.
+    /// Appends to `failure` the `--tiny-thresholds` flag that is needed to replay the run.
     pub fn explain(&self, failure: String) -> String {
         match self.tiny_thresholds {
             Some(seed) => format!("{failure}\nreplay with --tiny-thresholds {seed}"),

@@ -12,7 +12,7 @@ use pg_client::{Error, Login, Message, blocking, frontend};
 
 /// A connection that receives nothing for this long counts as lost.
 const READ_TIMEOUT: Duration = Duration::from_secs(40);
-/// No message of the corpus is longer.
+/// The maximum length of a server message. No statement in the corpus causes a longer one.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// A server's address, and the user and database to connect to.

@@ -20,8 +20,8 @@ pub const REPLICATION_PATH: &str = "/api/v1/replication";
 pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
 pub const OPTIONS_PATH: &str = "/api/v1/options";
 pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
-/// The route from which `quorate demo` gets the node's report. It takes the command token, and the
-/// newest history slot that the caller has.
+/// The route from which `quorate demo` fetches a node's report for the web console. A request
+/// carries the command token, and the newest time slot for which the caller already has a sample.
 pub const REPORT_PATH: &str = "/console/report";
 
 /// Commands about the cluster version.

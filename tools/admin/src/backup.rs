@@ -21,7 +21,8 @@ use crate::local_node::LocalNode;
 use crate::restore::{ProgressDisplay, open_engine, resolve};
 use crate::{http_client, status};
 
-// A doc comment here would replace the help text of the commands that flatten this.
+// This is not a doc comment, because clap would use one as the help text of every command that
+// includes these options with `#[command(flatten)]`.
 #[derive(Clone, Debug, Args)]
 pub struct BackupOptions {
     /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops. A setting of the whole cluster.
@@ -292,7 +293,7 @@ async fn run_verify(
     });
     let (files, rows) = tokio::select! {
         verified = verifying => verified?,
-        // Returning removes the scratch directory.
+        // Handle Ctrl-C by returning, so that the scratch directory is dropped and removed.
         _ = tokio::signal::ctrl_c() => return Err(Exit::failure("interrupted")),
     };
     let reference = if expected.is_some() { "cluster" } else { "archive" };

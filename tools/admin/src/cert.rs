@@ -250,7 +250,7 @@ fn rotate(
     forget_old: bool,
     lifetime: Duration,
 ) -> Result<(), Exit> {
-    // Everything is read before anything is written.
+    // Read all files before writing any, so that a damaged file leaves the directory unchanged.
     let found = files::all(directory)?;
     let signer = Authority::read(directory)?;
     let issued: Vec<_> = found.iter().filter(|found| found.kind != Kind::Authority).collect();

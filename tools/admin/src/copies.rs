@@ -28,8 +28,8 @@ pub struct DetachOptions {
     /// Proceed even if the directory looks like the original.
     #[arg(long)]
     force: bool,
-    /// For a member of a cluster that was not stopped cleanly: keep its last commits, although they may depend on ones that it
-    /// lacks.
+    /// For a member of a cluster that was not stopped cleanly: keep the node's last commits,
+    /// although they may depend on commits that the node does not have.
     #[arg(long)]
     keep_later_commits: bool,
 }

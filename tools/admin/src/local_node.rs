@@ -13,7 +13,8 @@ const VARIABLE: &str = "QUORATE_DATA_DIR";
 const DEFAULT_DIRECTORY: &str = "quorate-data";
 const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:8432";
 
-// A doc comment here would replace the help text of the commands that flatten this.
+// This is not a doc comment, because clap would use one as the help text of every command that
+// includes these options with `#[command(flatten)]`.
 #[derive(Clone, Debug, Args)]
 pub struct LocalNode {
     /// Data directory of a node on this machine [default: quorate-data].
@@ -69,13 +70,14 @@ impl LocalNode {
         })
     }
 
-    /// The endpoint for a client that was given neither a URL nor a port; `None` leaves it to the client's defaults.
+    /// Finds the SQL endpoint for a client that was given neither a URL nor a port. Returns `None`
+    /// if the client should use its own defaults.
     pub fn resolve(&self, host: Option<&str>) -> Result<Option<SqlTarget>, Exit> {
         let Some(named) = &self.data_dir else {
             return Ok(self.sql_target().ok().filter(|_| host.is_none()));
         };
         let Some(host) = host else { return self.sql_target().map(Some) };
-        // A host overrides a directory from the environment.
+        // An explicit host takes precedence over a data directory that came from the environment.
         if std::env::var_os(VARIABLE).is_some_and(|value| value == *named) {
             return Ok(None);
         }

@@ -109,7 +109,8 @@ impl RecoverOptions {
         std::io::stdin().read_line(&mut line).is_ok() && line.trim() == "yes"
     }
 
-    /// Returns `None` if the node's binary has no such route.
+    /// Sends the recovery request and returns the plan. Returns `None` if the node's release has no
+    /// recovery route.
     async fn request(&self, allow_data_loss: bool) -> Result<Option<Preview>, Exit> {
         let request = RecoveryRequest {
             lost: self.lost.iter().copied().collect(),

@@ -12,7 +12,7 @@ use units::parse_duration;
 use crate::api::{Line, REPLICATION_PATH};
 use crate::http_client;
 
-/// Extra time after its timeout, in which a command rolls back its changes.
+/// How long to keep waiting after a command's timeout, so that the node can roll back its changes.
 const CANCEL_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ pub struct CommonOptions {
 pub enum ReplicationCommand {
     /// Make this standby the primary without losing a commit. The old primary becomes a standby.
     Switchover {
-        /// Refuse if this standby lags by more.
+        /// Refuse if this standby lags by more than this.
         #[arg(long, value_parser = parse_duration, value_name = "TIME")]
         max_lag: Option<Duration>,
         #[command(flatten)]
@@ -101,7 +101,7 @@ impl ReplicationCommand {
     }
 }
 
-/// `--rpo-limit`; `None` inside is "off".
+/// The value of `--rpo-limit`. The inner `None` means "off".
 #[derive(Clone, Copy, Debug)]
 pub struct RpoLimit(Option<Duration>);
 

@@ -27,8 +27,8 @@ use crate::backup::{absolute, print_line};
 /// interval.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Added to the idle interval: an idle archiver checks less often whether an edit is due, and has
-/// to reconnect.
+/// Added to the archive's idle interval. An idle archiver may be late, because it checks less often
+/// whether a manifest edit is due, and has to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
@@ -149,17 +149,19 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// The age of the window's end, minus the interval at which an idle database's archiver extends it.
+/// How many seconds the archiver is overdue: the age of the `latest` restorable time, minus the
+/// interval at which the archive of an idle database is extended.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
     WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
-/// Whether the archive has layer files that no edit references, and no archiver is extending the
-/// window. A live archiver has such files briefly.
+/// Whether manifest edits may have been lost: the archive has layer files that no edit references,
+/// and no archiver is extending the restorable window. A running archiver also has such files, but
+/// only briefly.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
-    // A known loss has its own message.
+    // A loss that the manifest already records is reported elsewhere, with its own message.
     if archive.manifest().loss().is_some() || !archive.has_files_beyond_end().unwrap_or(false) {
         return Ok(false);
     }
@@ -236,7 +238,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
 /// The last step of a restore or clone, after which a node can start on the directory.
 fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirectory, Exit> {
     let shape = archive.manifest().shape().clone();
-    // The first start decides about TLS.
+    // `secure` is a placeholder. The options of the node's first start decide whether it uses TLS.
     let config = ClusterConfig {
         adjudicators: Some(shape.adjudicators),
         home_regions: shape.home_regions,
@@ -245,8 +247,8 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
     lock.open(&config, || Identity::new_cluster(&config))
 }
 
-/// Returns whether the directory holds an interrupted run with this pin. Deletes the rows of a
-/// different run.
+/// Returns true if the directory holds an interrupted restore with the same archive `pin`, which
+/// can be resumed. Otherwise deletes the rows that an earlier restore has left.
 fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
     let Some(earlier) = Origin::read(path)? else { return Ok(false) };
     let storage = path.join("storage");
@@ -263,8 +265,8 @@ fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<
     Ok(false)
 }
 
-/// The tables that exist at `at`. After an error it returns `None`, so that all tables are loaded
-/// and a persistent error is reported there.
+/// The tables that exist at `at`. Returns `None` after an error. The restore then loads all tables,
+/// and reports the error itself if it persists.
 fn live_tables(archive: &Archive, at: Timestamp) -> Option<LiveTables> {
     let image = archive.image(at).ok()?;
     LiveTables::read(|start| {

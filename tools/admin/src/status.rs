@@ -180,7 +180,7 @@ fn show(document: &StatusDocument, json: bool) {
         document.storage.condition, document.storage.size_bytes
     );
     let (disk, redundancy) = (&document.disk, &document.redundancy);
-    // Nodes of earlier releases report neither.
+    // Nodes of earlier releases report neither disk usage nor redundancy, so those fields are zero.
     if disk.size_bytes > 0 {
         let (free, size) = (disk.free_bytes >> 20, disk.size_bytes >> 20);
         println!("disk           {}, {free} of {size} MiB free", disk.health.name());

@@ -60,8 +60,8 @@ pub struct CreateOptions {
     start_options: Vec<OsString>,
 }
 
-/// The contents of `GREEN_DIR.json`. A repeated command must use the same addresses, and must not
-/// start a directory that it did not create.
+/// The contents of `GREEN_DIR.json`. With it, a repeated `create` reuses the same addresses, and
+/// refuses to start a directory that `create` did not make.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     blue: String,
@@ -123,8 +123,9 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
         }
-        // The other nodes can join only after the first is seeded. Once they have joined, no node
-        // is ready without a quorum.
+        // Wait for each node to become ready, because the others can join only after the first has
+        // copied blue's rows. Skip the wait if others joined in an earlier run: no node is then
+        // ready until a quorum has started.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -246,7 +247,8 @@ fn green_nodes(
         directory,
         log: PathBuf::new(),
     };
-    // A flag would override green's configuration file.
+    // Find the options that are set for green explicitly. Blue's values for them must not be passed
+    // as flags, because flags would override green's configuration file.
     let of_green = read(&explicit).map_err(|reason| Exit::new(Code::Usage, reason))?;
     let is_given = |name: &str| {
         let mut flags = options.start_options.iter();
@@ -340,8 +342,9 @@ impl GreenNode {
         )
     }
 
-    /// Copies blue's admin password, for `quorate sql --data-dir`. This must follow the first
-    /// start, which rejects a new directory that has the file.
+    /// Copies blue's admin password file, for `quorate sql --data-dir`. Call this only after the
+    /// node's first start, because a node refuses a new data directory that already contains the
+    /// file.
     fn copy_password(&self, blue_dir: &Path) -> Result<(), Exit> {
         let (from, to) = (blue_dir.join(PASSWORD_FILE), self.data_dir.join(PASSWORD_FILE));
         if !from.exists() || to.exists() {

@@ -14,8 +14,8 @@ use topology::{Cluster, ClusterRole, Topology};
 use crate::survey::fetch;
 
 const POLL: Duration = Duration::from_millis(50);
-/// Two poll intervals of an endpoint. Covers release 0.2.0, whose endpoints send no reports and
-/// whose nodes keep none.
+/// A fixed wait of two endpoint poll intervals. It gives endpoints time to reroute if they or the
+/// nodes run release 0.2.0, which neither sends nor keeps routing reports.
 const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
 /// The epoch in which `primary` is the primary. Fails until all of its reachable SQL nodes report
@@ -67,8 +67,8 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(
     }
 }
 
-/// Waits for the primary's nodes and then for the endpoints. After `timeout`, the error names the
-/// one that lags.
+/// Waits until the new primary's nodes report their role, and then until the endpoints route to
+/// them. After `timeout`, the error names the node or endpoint that is behind.
 pub async fn wait(primary: &Cluster, standby: &Cluster, timeout: Duration) -> Result<(), String> {
     let limit = (Instant::now(), timeout);
     let epoch = retry(limit, || agreed_epoch(primary)).await?;

@@ -63,7 +63,7 @@ pub struct Deployment {
 
 #[derive(Debug, Args)]
 pub struct Guardrails {
-    /// Refuse if the standby is further behind.
+    /// Refuse if the standby lags by more than this.
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
     max_lag: Duration,
     /// Refuse if a transaction on the primary has been open for longer; a switch would fail its COMMIT.

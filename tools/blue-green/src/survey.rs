@@ -90,8 +90,9 @@ fn is_writer(cluster: &Cluster) -> bool {
     matches!(cluster.role, ClusterRole::Primary | ClusterRole::Switching)
 }
 
-/// Finds the cluster of a data directory. If the default directory does not exist on this host,
-/// takes the replication peer of the node that served `topology`.
+/// Finds the cluster that a data directory belongs to. If the directory was not named explicitly
+/// and does not exist on this host, returns the cluster that replicates with the one that served
+/// `topology`.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,

@@ -155,7 +155,8 @@ async fn sign_in(
     let (security, browser) = (state.host.security(), client.address);
     let password = (security == Security::Secure).then_some(password);
     let mut session = Session::new(state.host.clone(), Credentials { user, password, browser });
-    // Without passwords there is nothing to check, so the status pages also work on a node that serves no SQL.
+    // With `--insecure` there is no password to check. Skip the SQL login if no node serves SQL, so
+    // that the status pages still work.
     if security == Security::Secure || !state.host.sql_nodes().is_empty() {
         let target = state.target(None, database)?;
         state.logins.run(browser.ip(), session.log_in(&target)).await?;

@@ -121,7 +121,8 @@ fn check_origin(
     transport: Transport,
 ) -> Result<(), Refusal> {
     let is_own_origin = |origin: &HeaderValue| {
-        // An HTTPS page may reach us in the clear through a proxy on this machine, but not the reverse.
+        // Accept an `https` origin on a plain connection, because a proxy on this machine may
+        // terminate TLS. Never accept an `http` origin on a TLS connection.
         match origin.to_str().ok().and_then(|origin| origin.split_once("://")) {
             Some(("https", rest)) => authority == rest,
             Some(("http", rest)) => authority == rest && transport != Transport::Tls,

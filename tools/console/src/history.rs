@@ -47,7 +47,7 @@ enum Counter {
     HotKeyWaits,
     HotKeyWaitSeconds,
     CommitSeconds,
-    /// Followed by the other buckets.
+    /// The first bucket of `LATENCY_BOUNDS`. The other buckets take the following positions.
     FirstLatencyBucket,
 }
 
@@ -59,7 +59,7 @@ pub struct Sample {
     /// The end of the slot, in intervals since the Unix epoch.
     slot: u64,
     counts: [f32; COUNTERS],
-    /// Nodes of earlier releases send none.
+    /// `None` in samples from nodes of earlier releases.
     #[serde(default)]
     resources: Option<Resources>,
 }

@@ -41,8 +41,9 @@ pub trait Host: Send + Sync {
     /// The host names that the process was configured with.
     fn host_names(&self) -> &[String];
 
-    /// The reports of all nodes that answer within about a second, by node; the serving node's comes first. Each has the
-    /// samples after the slot that `known` gives for it.
+    /// Fetches the report of every node that answers within about a second, paired with its node
+    /// id. The serving node's report comes first. `known` maps each node to the newest slot that
+    /// the caller has, and a report contains only later samples.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
     /// A connection to a node's gateway, ready for the startup message. Access rules must see `browser` as its origin.
@@ -66,8 +67,9 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-/// The failures after which the cluster could still read and commit everything, counting the nodes
-/// that are down now. `nothing` means no further failure.
+/// Which further failures the cluster would survive with all data readable and writable, given the
+/// nodes that are already down. `nothing` is true if the cluster is available now, with no further
+/// failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survives {
     pub nothing: bool,

@@ -33,7 +33,8 @@ pub use crate::host::{
 };
 use crate::listener::{Client, DualListener};
 
-/// Serves the console beside `routes`, which get none of its checks. In secure mode the listener also accepts HTTPS.
+/// Serves the console together with `routes`. The console's request checks do not apply to
+/// `routes`. In secure mode the listener also accepts HTTPS.
 pub async fn serve(
     listener: impl Listener<Addr = std::net::SocketAddr>,
     routes: Router,

@@ -18,7 +18,8 @@ use crate::host::Host;
 use crate::sql::{Connection, Login, Outcome, ServerMessage, Table, views};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longer than a connection attempt and the monitor's `statement_timeout`.
+/// The time limit for a query on the monitor connection. It is longer than a connection attempt and
+/// that connection's `statement_timeout`.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
 /// An unused monitor connection is closed, so that it does not block DROP DATABASE.
 const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,7 +60,8 @@ struct Open {
 pub struct Session {
     host: Arc<dyn Host>,
     credentials: Credentials,
-    /// As of sign-in. It only unlocks the demo's controls, which must work while no node serves SQL.
+    /// Whether the role was a superuser at sign-in. The value is cached because it only unlocks the
+    /// demo's controls, which must work while no node serves SQL.
     is_superuser: bool,
     monitor: Mutex<Option<Open>>,
     editor: Mutex<Option<Open>>,
@@ -112,7 +114,8 @@ impl Session {
     ) -> Result<Table, ApiError> {
         let query = async {
             let mut slot = self.monitor.lock().await;
-            // The connection is put back only after a complete answer, because this future may be dropped.
+            // Take the connection out of the slot, and put it back only after a complete response.
+            // If this future is dropped in between, the connection is dropped with it.
             let kept = slot.take().filter(|open| open.target == *target);
             let kept = kept.and_then(|mut open| (!open.connection.is_closed()).then_some(open));
             let mut open = match kept {
@@ -169,7 +172,9 @@ impl Session {
         Ok(outcome)
     }
 
-    /// The editor's connection, or a new one with a notice. A statement meant for a transaction never runs outside it.
+    /// Takes the editor's connection. If it is closed or has another target, opens a new one and
+    /// returns a notice for the user. Fails instead if a transaction was open, so that a statement
+    /// meant for that transaction never runs outside it.
     async fn take_editor(
         &self,
         slot: &mut Option<Open>,
@@ -218,7 +223,8 @@ impl Session {
     }
 }
 
-/// A plan is asked for with the extended protocol, which refuses a second statement instead of running it.
+/// Runs or explains `sql`. EXPLAIN is sent with the extended protocol, so that a second statement
+/// in the text is rejected instead of executed.
 async fn run(
     connection: &mut Connection,
     sql: &str,

@@ -85,7 +85,8 @@ impl Sessions {
     }
 }
 
-/// Each address signs in one attempt at a time, so one client cannot crowd out the others.
+/// Runs at most one sign-in attempt per client address at a time, so that one client cannot starve
+/// the others.
 pub struct LoginQueue {
     running: Semaphore,
     by_address: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,

@@ -125,7 +125,8 @@ impl Host for DemoHost {
         })
     }
 
-    /// The console only listens on loopback, so access rules see the same address as the browser's.
+    /// The browser's address need not be forwarded. The console listens only on loopback, so the
+    /// node's access rules see a loopback address either way.
     fn connect(&self, node: u32, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let unknown = || io::Error::other(format!("there is no node {node}"));

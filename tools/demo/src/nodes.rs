@@ -35,7 +35,8 @@ pub struct Shape {
 }
 
 pub struct Node {
-    /// Unique in the demo. In its own cluster a standby is node 1.
+    /// The node's number, which is unique in the demo. It can differ from the node id, because each
+    /// standby is node 1 of its own cluster.
     pub number: u32,
     /// Whether the node was started as a standby.
     pub is_standby: bool,

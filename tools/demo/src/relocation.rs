@@ -16,7 +16,8 @@ const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
 
-/// `None` if the shell can stay, or if no node runs.
+/// Chooses the node that the shell must reconnect to. Returns `None` if the shell can stay on its
+/// node, or if no node is running.
 pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
     let begun = Instant::now();
     loop {
@@ -27,7 +28,7 @@ pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
             let answer = tokio::time::timeout(STATUS_TIMEOUT, status::fetch(http_addr)).await;
             answers.extend(answer.ok().and_then(Result::ok).map(|status| (*number, status)));
         }
-        // A standby serves only if no node of the primary runs.
+        // Choose a standby only if no node of the primary is running.
         let is_primary = |status: &StatusDocument| status.replication.role == ClusterRole::Primary;
         let is_complete = answers.len() == running.len();
         if answers.iter().any(|(_, status)| is_primary(status)) || !is_complete {
@@ -59,8 +60,8 @@ fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     Some(all).filter(|running| !running.is_empty())
 }
 
-/// Also requires live leaders. A node reports ready for a while after they have died, but its
-/// statements would wait for the elections, or fail.
+/// Whether the node is ready and all its journal leaders are running. A node still reports ready
+/// for a while after a leader has died, but its statements would wait for the election, or fail.
 fn can_serve(status: &StatusDocument, answers: &[(u32, StatusDocument)]) -> bool {
     let is_running = |node: u64| {
         answers.iter().any(|(_, other)| {

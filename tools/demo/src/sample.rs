@@ -6,7 +6,8 @@ use exit::Exit;
 use shell::connection::{self, ConnectOptions};
 use tokio::time::Instant;
 
-/// Journal leaders may still be moving, and a busy machine holds elections.
+/// How long a statement is retried. Statements can fail at first, because journal leaders may still
+/// be moving, and an overloaded machine causes elections.
 const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -14,7 +14,8 @@ async fn role(node: &Node) -> Option<(ClusterRole, f64)> {
     topology.own_cluster().map(|own| (own.role, own.lag_seconds.unwrap_or(f64::INFINITY)))
 }
 
-/// A running node with this number or region; without a name, one of the standby that is least behind.
+/// Chooses a running node with the number or region `name`. Without a name, chooses the standby
+/// node with the least lag.
 async fn choose<'a>(nodes: &'a Nodes, name: Option<&str>) -> Result<&'a Node, Exit> {
     let named = name.map(|name| nodes.named(name)).transpose()?;
     let mut candidates = Vec::new();

@@ -159,7 +159,8 @@ struct Zone {
     zone: Name,
     table: watch::Receiver<Table>,
     rotation: Arc<AtomicUsize>,
-    /// Where the last datagram arrived, or the listen address.
+    /// The local address at which the last datagram arrived. Before the first one, it is the listen
+    /// address.
     own_address: watch::Sender<Option<IpAddr>>,
 }
 
@@ -213,7 +214,8 @@ impl Zone {
             |record: &Record| wanted == RecordType::ANY || record.record_type() == wanted;
         let mut records: Vec<Record> = addresses.iter().map(record).filter(is_wanted).collect();
         if !records.is_empty() {
-            // Hashed, because a counter that several names share would step through some of them in lockstep.
+            // Hash the counter before taking the remainder. All names share it, so a client that
+            // queries several names in turn could otherwise always get the same first record.
             let step = self.rotation.fetch_add(1, Ordering::Relaxed) as u64;
             let first = (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize % records.len();
             records.rotate_left(first);
@@ -263,7 +265,7 @@ impl Zone {
 }
 
 impl RequestHandler for Zone {
-    // The signature that `async_trait` gives the trait's method.
+    // Written out by hand to match the signature that `async_trait` generates for this method.
     fn handle_request<'zone, 'request, 'future, R, T>(
         &'zone self,
         request: &'request Request,

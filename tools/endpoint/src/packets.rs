@@ -9,7 +9,7 @@ const SSL_REQUEST: u32 = 80_877_103;
 const GSSENC_REQUEST: u32 = 80_877_104;
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// PostgreSQL's limit.
+/// PostgreSQL's limit on the length of a startup packet.
 const MAXIMUM_PACKET_BYTES: usize = 10_004;
 
 /// The answer that declines encryption.

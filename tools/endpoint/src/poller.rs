@@ -117,7 +117,8 @@ impl Poller {
         let router = Router::new(global_id.clone(), &config.seeds, config.preferences.clone());
         let mut poller = Poller { router, routes, problems };
         poller.apply(polled);
-        // The seeds may all belong to a former primary, which only the nodes that they list can reveal.
+        // Poll the discovered nodes once before publishing routes. All seeds may belong to a former
+        // primary, and only the other nodes would report the new one.
         let discovered = poller.router.addresses().filter(|one| !config.seeds.contains(one));
         let polled = poll_once(discovered).await;
         poller.apply(polled);

@@ -20,10 +20,12 @@ use crate::routes::{Backend, Routes, Service};
 
 const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than a node waits for its peer when it passes a cancel request on.
+/// The time limit for delivering a cancel request. It is longer than a node's own timeout for
+/// forwarding the request to a peer.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// A GSSENCRequest, an SSLRequest and the startup message.
+/// The most packets that a client sends before it authenticates: a GSSENCRequest, an SSLRequest and
+/// the startup message.
 const MAXIMUM_PACKETS: usize = 3;
 /// The limit on extra connections that are accepted only to get error 53300 or to forward a cancel
 /// request. Further ones are closed.
@@ -131,7 +133,9 @@ impl Proxy {
                 self.cancel(&packet).await;
                 return Ok(());
             }
-            // A secure node demands TLS. An insecure one accepts only loopback clients, which the proxy would appear to be.
+            // Refuse remote clients that do not use TLS. A secure node would reject them anyway. An
+            // insecure node accepts only loopback clients, and the proxy would make a remote client
+            // look like one.
             if packet.kind == Kind::Startup && !is_local {
                 return self.refuse(client, packet, Refusal::Unencrypted).await;
             }
@@ -205,7 +209,8 @@ impl Proxy {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_node, mut to_node) = stream.split();
         let requests = async {
-            // Only the other direction ends the relay, so that the node's last message is delivered.
+            // The client's EOF does not end the relay. Keep copying from the node until it closes,
+            // so that its last message is delivered.
             drop(tokio::io::copy(&mut from_client, &mut to_node).await);
             drop(to_node.shutdown().await);
             std::future::pending().await
@@ -222,7 +227,8 @@ impl Proxy {
         drop(self.routes.clone().wait_for(|routes| condition(routes)).await);
     }
 
-    /// The session's cluster is unknown, so every cluster gets the request. Its key matches in one of them.
+    /// Forwards a cancel request to every cluster, because the proxy does not know which one has
+    /// the session. The request's secret key matches a session in only one of them.
     async fn cancel(&self, packet: &Packet) {
         let routes = self.routes.borrow().clone();
         let deliveries = routes.cancel_addresses.iter().map(|address| {

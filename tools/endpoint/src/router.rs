@@ -50,7 +50,7 @@ struct Report {
     role: ClusterRole,
     lag_seconds: Option<f64>,
     node: Node,
-    /// The HTTP addresses of all nodes that it knows.
+    /// The HTTP addresses of all nodes that the reporting node knows.
     listed: Vec<String>,
 }
 
@@ -117,7 +117,8 @@ impl Router {
             self.clusters.insert(report.key.cluster.clone());
         }
         let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
-        // A witness reports ready before it knows the standbys, so its list does not count.
+        // Trust the list of clusters only from a node that serves SQL, because a witness reports
+        // ready before it knows the standbys.
         let serves_sql = report.node.ready && report.node.sql_addr.is_some();
         let is_ready_primary = report.role == ClusterRole::Primary && serves_sql;
         self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
@@ -132,10 +133,13 @@ impl Router {
         Ok(())
     }
 
-    /// Whether a restore of this database has taken an address of its primary, and no other node of
-    /// the primary answers. An empty database at that address is not followed: its writes would
-    /// hide that the data is missing. The router returns to the replaced database on the same
-    /// conditions, because the restore may have been a trial.
+    /// Whether the router should switch to the other database that now answers at `address`. That
+    /// requires that `address` belonged to the primary, that no other node of the primary answers,
+    /// and that the other database was restored from this one.
+    ///
+    /// The router never switches to a new, empty database, because successful writes there would
+    /// hide that the data is missing. It does switch back to a database that a restore replaced,
+    /// because the restore may have been a trial.
     fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
         let is_primary = |report: &Report| {
             matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -163,7 +167,8 @@ impl Router {
         if self.replaced.len() < MAXIMUM_ADDRESSES {
             self.replaced.insert(global_id, members);
         }
-        // The reports stay, so that the connections to these nodes are closed.
+        // Mark the old database's nodes as fenced instead of forgetting them, so that open
+        // connections to them are closed.
         for report in self.targets.values_mut().filter_map(|target| target.report.as_mut()) {
             report.role = ClusterRole::Fenced;
         }
@@ -248,8 +253,8 @@ impl Router {
         routes
     }
 
-    /// The latest report of each node, preferring addresses that answer. A node has several if a
-    /// seed is not its advertised address.
+    /// The latest report of each node, preferring addresses that answer. A node is polled at
+    /// several addresses if a seed address differs from its advertised one.
     fn nodes(&self) -> impl Iterator<Item = (&Target, &Report)> {
         let rank = |target: &Target, report: &Report| (target.failing.is_none(), report.received);
         let mut nodes: BTreeMap<&NodeKey, (&Target, &Report)> = BTreeMap::new();
@@ -266,7 +271,7 @@ impl Router {
     fn serves_reads(&self, report: &Report) -> bool {
         match report.role {
             ClusterRole::Primary | ClusterRole::Switching => true,
-            // A standby without a lag has diverged from the primary's history.
+            // A standby that reports no lag value has diverged from the primary's history.
             ClusterRole::Standby => report.lag_seconds.is_some_and(|lag| {
                 self.preferences.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())
             }),

@@ -141,8 +141,8 @@ impl<A: NodeApi> Agent<A> {
 
     fn process(&self, data_dir: &Path) -> Result<Option<Process>, String> {
         let holder = process::lock_holder(data_dir);
-        // The recorded binary takes precedence, because it may be a script that has since executed
-        // another file.
+        // If the agent started this process, report the binary that it recorded. That may be a
+        // script that has since executed another file, so `/proc` would show the wrong binary.
         if let Some((spawned, binary)) = spawned(data_dir)?
             && process::is_alive(spawned.process)
             && holder.is_none_or(|holder| holder == spawned.process)
@@ -191,8 +191,8 @@ fn spawned(data_dir: &Path) -> Result<Option<(Spawned, Binary)>, String> {
     files::read(&data_dir.join(PROCESS_FILE))
 }
 
-/// The command line that starts the node: that of its running process, or the recorded one if the
-/// agent started or stopped it.
+/// How to start the node. Uses the recorded command line if the agent started or stopped the node,
+/// and otherwise reads the command line of the running process.
 fn launch(data_dir: &Path) -> Result<Launch, String> {
     let holder = process::lock_holder(data_dir);
     let own = spawned(data_dir)?.map(|(spawned, _)| spawned.process);
@@ -214,7 +214,8 @@ fn launch(data_dir: &Path) -> Result<Launch, String> {
 async fn restart_process(data_dir: &Path, binary: &Binary) -> Result<(), String> {
     let launch = launch(data_dir)?;
     files::write(&data_dir.join(LAUNCH_FILE), &launch)?;
-    // A broken binary may hang before it takes the lock.
+    // Stop both the holder of the directory's lock and the process that the agent started. A broken
+    // binary may hang before it takes the lock.
     let own = spawned(data_dir)?.map(|(spawned, _)| spawned.process);
     for running in process::lock_holder(data_dir).into_iter().chain(own) {
         process::stop(running).await?;

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failures_name_their_cause() {
+    async fn command_errors_name_their_cause() {
         let long = Duration::from_secs(60);
         assert_eq!(succeed(&words(&["cat"]), b"in", long).await, Ok(b"in".to_vec()));
         for (command, timeout, cause) in [

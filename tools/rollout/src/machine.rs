@@ -123,8 +123,9 @@ impl Rollout {
         (0..self.clusters.len()).filter(|at| wanted(&self.clusters[*at].progress)).collect()
     }
 
-    /// The first unfinished ring and its unfinished clusters. A ring with a node out of service
-    /// takes precedence, because an earlier ring may have been changed during an interruption.
+    /// The first unfinished ring and its unfinished clusters. A ring with a node in the middle of
+    /// its upgrade takes precedence, so that the node is brought back first. An earlier ring can be
+    /// unfinished too, if it was changed while the rollout was interrupted.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));
@@ -193,7 +194,8 @@ impl Rollout {
                 None => {}
             }
         }
-        // A node that is out of service is brought back even while another cluster is in its grace period.
+        // A cluster whose node is being upgraded continues even while another cluster is unhealthy,
+        // so that the node returns to service. A pending cluster waits until all are healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {

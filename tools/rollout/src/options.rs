@@ -10,13 +10,16 @@ use serde::{Deserialize, Serialize};
 /// How a blue/green deployment treats an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Green has its own, or `create` derives it from blue by other means.
+    /// Not copied to green. Green has its own value, or `create` derives one from blue by other
+    /// means.
     Own,
-    /// Carried to green. It may differ, because it tunes a node or describes its machine.
+    /// Copied to green. The values may differ, because the option tunes a node or describes its
+    /// machine.
     Tuning,
-    /// Carried, and must be equal.
+    /// Copied to green. The values must be equal at a switch.
     Mode,
-    /// Carried. Green's must not be lower, or left at its default if blue's was set.
+    /// Copied to green. At a switch, green's limit must not be lower than blue's, and must be set
+    /// explicitly if blue's is.
     Limit(Unit),
 }
 
@@ -25,7 +28,8 @@ pub enum Unit {
     Count,
     Size,
     Time,
-    /// Zero is no limit, and the default follows `--query-memory`.
+    /// The limit of `--max-statement-memory`: zero means no limit, and the default depends on
+    /// `--query-memory`.
     StatementMemory,
 }
 
@@ -75,9 +79,9 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("share", Class::Own),
     ("sql-addr", Class::Own),
     ("standby-of", Class::Own),
-    // An endpoint would send a tag's clients to green before the switch.
+    // If green had blue's tags, an endpoint would send their clients to green before the switch.
     ("tags", Class::Own),
-    // Set by `create`, or replicated.
+    // `create` sets these for green, or they are cluster settings that green gets by replication.
     ("admin-password-file", Class::Own),
     ("ca-dir", Class::Own),
     ("cert-lifetime", Class::Own),
@@ -106,7 +110,8 @@ pub struct Value {
     pub is_set: bool,
 }
 
-/// The carried options of a node by name. Options that its binary does not have are missing.
+/// The options of one node that are copied to green, by name. Options that the node's binary does
+/// not have are missing.
 pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
@@ -161,7 +166,8 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     }
 }
 
-/// The differences that refuse a switch, except in the `allowed` options. Each node needs a match in the other cluster.
+/// The option differences that block a switch, ignoring the options in `allowed`. For each option,
+/// every node needs a node with a compatible value in the other cluster.
 pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
     if blue.is_empty() || green.is_empty() {
         return Vec::new();
@@ -194,7 +200,8 @@ pub fn joined<T: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = T>) -> 
     Some(Vec::from_iter(words.into_iter().map(text)).join(",")).filter(|text| !text.is_empty())
 }
 
-/// The values of a flag, joined by commas. Clap would stop at an option that only another release has.
+/// The values of a flag, joined by commas. The arguments are scanned by hand, because clap would
+/// fail on an option that only another release has.
 pub fn flag_value(arguments: &[OsString], name: &str) -> Option<String> {
     let (flag, prefix) = (format!("--{name}"), format!("--{name}="));
     let values = arguments.iter().enumerate().filter_map(|(at, word)| match word.to_str()? {

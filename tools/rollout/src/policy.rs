@@ -66,7 +66,7 @@ pub struct NodeSpec {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Service {
     pub restart: Vec<String>,
-    /// A symbolic link that is pointed at the binary first.
+    /// A symbolic link that is pointed at the binary before the `restart` command runs.
     pub link: Option<PathBuf>,
 }
 

@@ -64,7 +64,8 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
-    /// The binary has no newer cluster version, or that version has been finalized.
+    /// No hold is needed, because the new binary has no newer cluster version, or that version has
+    /// already been finalized.
     #[default]
     Unneeded,
     Needed,

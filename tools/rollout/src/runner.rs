@@ -72,7 +72,7 @@ pub async fn run<A: NodeApi>(
     result.unwrap_or_else(|reason| Report::new(Conclusion::Refused, reason))
 }
 
-/// Excludes other rollouts with the same state file while the result is held.
+/// Locks the state file against other rollouts until the returned file is dropped.
 fn lock(state: &Path) -> Result<File, String> {
     let path = state.with_added_extension("lock");
     let file = File::create(&path).map_err(|error| files::failed("create", &path, &error))?;
@@ -81,7 +81,8 @@ fn lock(state: &Path) -> Result<File, String> {
 }
 
 impl<A: NodeApi> Runner<'_, A> {
-    /// An error is a refusal: nothing has changed.
+    /// Runs the preflight checks and then the rollout. An error means that the rollout was refused
+    /// and nothing has changed.
     async fn start(
         &mut self,
         options: &Options,
@@ -210,8 +211,8 @@ impl<A: NodeApi> Runner<'_, A> {
                 }
                 Step::Act(action) => {
                     let result = self.act(&action, &views).await;
-                    // Ctrl-C also kills the child commands. Such a failure must not count against
-                    // the binary.
+                    // Ctrl-C also kills the commands that the action runs. Treat such a failure as
+                    // an interruption, not as a defect of the new binary.
                     if result.is_err() && tokio::time::timeout(POLL, &mut interrupt).await.is_ok() {
                         return None;
                     }

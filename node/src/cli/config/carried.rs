@@ -14,7 +14,8 @@ fn each(start: &Command, value: impl Fn(&str, &Arg) -> Value) -> Options {
     options::carried().filter_map(entry).collect()
 }
 
-/// `matches` includes the configuration file.
+/// Reads this process's options from `matches`, which already includes the values of the
+/// configuration file.
 pub(super) fn of_matches(start: &Command, matches: &ArgMatches) -> Options {
     each(start, |_, option| {
         let id = option.get_id().as_str();
@@ -23,7 +24,8 @@ pub(super) fn of_matches(start: &Command, matches: &ArgMatches) -> Options {
     })
 }
 
-/// The configuration file is read as it is now, and the defaults are this binary's.
+/// Reads another process's options from its command line, environment and configuration file. The
+/// file may have changed since that process started. Unset options get this binary's defaults.
 pub fn of_launch(launch: &Launch) -> Result<Options, String> {
     let root = command();
     let start = root.find_subcommand(START).expect("quorate start exists");
@@ -35,7 +37,8 @@ pub fn of_launch(launch: &Launch) -> Result<Options, String> {
     let mut from_file = Vec::new();
     if let Some(path) = config.and_then(|option| given(CONFIG, option)) {
         let path = launch.directory.join(path);
-        // Reading a pipe again would never end.
+        // Accept only a regular file. If `--config` named a pipe, reading it again would block
+        // forever.
         if !path.is_file() {
             return Err(format!("{} is not a file", path.display()));
         }

@@ -37,10 +37,11 @@ pub struct TransactionOptions {
         help_heading = "Transactions"
     )]
     pub concurrency: Concurrency,
-    /// Age at which a transaction fails (54000). While it is open, no node collects row versions that it may read.
+    /// Maximum age of a transaction; an older one fails (54000). No node garbage-collects row
+    /// versions that an open transaction may read.
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub max_transaction_age: Duration,
-    /// Size of its writes at which a transaction fails (54000).
+    /// Maximum size of a transaction's writes; a larger transaction fails (54000).
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_SIZE", default_value = "64GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Transactions")]
     pub max_transaction_size: u64,
     /// Memory a transaction may use for its writes before they spill to disk, at most 64MiB.
@@ -58,7 +59,8 @@ pub struct TransactionOptions {
     /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic writers, 2s to 15s.
     #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
     pub ddl_lease: Duration,
-    /// How long the advisory locks of this node's sessions outlive its death or isolation, 5s to 1h.
+    /// How long the advisory locks of this node's sessions stay held after the node dies or is
+    /// partitioned, 5s to 1h.
     #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value = "10s", default_value_if("tiny_thresholds", IsPresent, "5s"), value_parser = time_between("5s", "1h"), value_name = "TIME", help_heading = "Transactions")]
     pub advisory_lock_lease: Duration,
 }

@@ -28,7 +28,8 @@ pub fn measure(status: &NodeStatus) -> Option<Usage> {
 fn of_process(pid: u32) -> Option<(Duration, u64)> {
     let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
     let (stat, status) = (read("stat")?, read("status")?);
-    // The command's name may contain spaces. The four times are the fields 14 to 17.
+    // Count fields from the end of the command name, which may contain spaces. Fields 14 to 17 are
+    // utime, stime, cutime and cstime.
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
     let ticks: u64 = times.map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -21,7 +21,7 @@ struct Sample {
 /// The latest sizes of the file system and of storage.
 pub struct DiskSamples {
     latest: Arc<Mutex<Sample>>,
-    /// Dropping it ends the thread.
+    /// Dropping this sender stops the sampling thread.
     _running: mpsc::Sender<()>,
 }
 

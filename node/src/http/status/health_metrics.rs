@@ -6,7 +6,8 @@ use metrics::{counter, gauge, histogram};
 
 use super::NodeStatus;
 
-/// Makes rare events visible as zero. Prometheus cannot compute an increase for the first sample of a series.
+/// Exports the metrics of rare events as zero from the start. Prometheus cannot compute an increase
+/// for the first sample of a series, so alerts would otherwise miss the first event.
 fn register_counters() {
     for name in [
         "quorate_query_processor_crashes_total",

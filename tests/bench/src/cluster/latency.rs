@@ -23,7 +23,8 @@ use crate::disk::fsync_millis;
 
 const KEYS: Range<i64> = 0..1_000;
 const READ_PAUSE: Duration = Duration::from_millis(10);
-/// Not measured, because nodes first adapt to where clients read and write.
+/// Operations run unmeasured for this long first, so that the nodes can adapt to where clients read
+/// and write.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The regions of the first two nodes. Each is the home region of a table with the same name.
 const HOMES: [&str; 2] = [REGIONS[0].region, REGIONS[1].region];

@@ -33,7 +33,7 @@ pub const REGIONS: [NodeSpec; 3] =
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Connectivity {
     Direct,
-    /// A relay with the round trips above.
+    /// Traffic passes through a relay that adds the latency between zones and between regions.
     Delayed,
 }
 

@@ -43,7 +43,8 @@ pub async fn round_trip_millis(injected: Duration) -> Result<f64> {
 
 #[derive(clap::Args)]
 pub struct Ping {
-    /// The relay identifies a node by this option on its command line.
+    /// Present only so that the relay accepts this process: it identifies a node by the
+    /// `--node-addr` on its command line.
     #[arg(long)]
     node_addr: SocketAddr,
     echo: SocketAddr,

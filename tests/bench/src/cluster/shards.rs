@@ -22,7 +22,8 @@ use super::table::{Operation, STRIPE_KEYS, Table};
 const SHARDS_MAX: i64 = 4;
 const SHARDS: [i64; 3] = [1, 2, SHARDS_MAX];
 const KEYS_PER_CLIENT: i64 = 32;
-/// With one shard, all clients share one stripe.
+/// The maximum number of clients per shard. In the case with one shard, the keys of all clients
+/// must fit into a single stripe.
 const CLIENTS_MAX: i64 = STRIPE_KEYS / KEYS_PER_CLIENT / SHARDS_MAX;
 const TICKS_PER_SECOND: f64 = 100.0;
 const WARM_UP: Duration = Duration::from_millis(300);

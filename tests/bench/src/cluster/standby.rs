@@ -41,7 +41,7 @@ pub struct Options {
     /// Commits per second while the lag is measured.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Duration of that load.
+    /// Duration of the load while the lag is measured.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
     /// Number of switchovers, and of failovers.
@@ -248,7 +248,7 @@ async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> R
     let is_lost = |(id, _): &(i64, Instant)| present.binary_search(id).is_err();
     let lost = match (acknowledged.iter().position(is_lost), acknowledged.iter().rposition(is_lost))
     {
-        // Measured from the last write that survived.
+        // The span of the lost writes runs from the last write that survived to the last one lost.
         (Some(first), Some(last)) => {
             (acknowledged[last].1 - acknowledged[first.saturating_sub(1)].1).max(RETRY)
         }

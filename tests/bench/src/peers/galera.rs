@@ -14,8 +14,8 @@ use super::systems::{AutomaticFailover, System, bounded};
 use crate::replicas::await_answer;
 
 const NODES: usize = 3;
-/// With the default of one applier thread, the other nodes would fsync each commit and throttle the
-/// writer.
+/// MariaDB's server settings. They include 16 applier threads, because with the default of one, the
+/// other nodes would fsync each commit separately and throttle the writer.
 const SETTINGS: [&str; 5] = [
     "innodb_flush_log_at_trx_commit=1",
     "innodb_autoinc_lock_mode=2",

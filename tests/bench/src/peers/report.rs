@@ -16,7 +16,7 @@ pub struct Figures {
 
 pub struct Report {
     pub method: String,
-    /// Quorate is first.
+    /// The measurements of each system, with Quorate's first.
     pub figures: [Figures; 3],
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratio_is_against_the_better_peer_with_a_figure() {
+    fn report_ratio_uses_best_peer_that_has_a_measurement() {
         let row = Row::new("rate", [Some(6.0), Some(8.0), Some(3.0)], Better::More, Some(1.0));
         assert_eq!(row.to_line(), "| rate | 6 | 8 | 3 | 0.75 |");
         assert_eq!(row.reached, Some(false));

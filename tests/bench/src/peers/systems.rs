@@ -18,7 +18,8 @@ pub trait System {
     /// Runs `sql` on the server that receives the writes, on a new connection, within
     /// [`FAILOVER_LIMIT`].
     fn query(&self, sql: &str) -> Result<String, String>;
-    /// sysbench's connection options for that server, separated by spaces.
+    /// sysbench's options for connecting to the server that receives the writes, separated by
+    /// spaces.
     fn sysbench_options(&self) -> String;
     /// The process ids of all three servers.
     fn processes(&self) -> Vec<u32>;

@@ -107,7 +107,8 @@ impl<'a> Pgbench<'a> {
         };
         command.current_dir(&log);
         if clients == 1 {
-            // Logging each transaction and timing each statement is cheap for one client, and not for many.
+            // Log each transaction and time each statement only with one client. With many clients,
+            // the overhead would distort the result.
             command.args(["-r", "-l", "--log-prefix=run"]);
         }
         let before = target.processor_time()?;
@@ -153,7 +154,8 @@ fn parse(text: &str) -> Result<(Measurement, f64), String> {
     let commit_millis = text.lines().find_map(|line| {
         let mut words = line.split_whitespace();
         let millis = words.next()?.parse::<f64>().ok()?;
-        // With --max-tries pgbench prints counts of failures and retries between time and statement.
+        // Match the last word of the line, because with `--max-tries` pgbench prints failure and
+        // retry counts between the latency and the statement.
         matches!(words.last()?, "END;" | "COMMIT;").then_some(millis)
     });
     let transactions = number_after("number of transactions actually processed:").unwrap_or(0.0);

@@ -11,7 +11,8 @@ use super::pgbench::Measurement;
 pub struct Comparison<'a> {
     pub workload: &'a Workload,
     runs: [Vec<Measurement>; 2],
-    /// The CPU time of the exchange server in each round; only for selects.
+    /// The CPU time of the exchange server (the baseline that returns one fixed row) in each round.
+    /// Measured only for workloads that only select.
     pub exchange_micros: Vec<f64>,
 }
 
@@ -66,7 +67,7 @@ impl<'a> Comparison<'a> {
 struct Quiet {
     rounds: usize,
     exchange: f64,
-    /// PostgreSQL's and Quorate's.
+    /// The CPU time of PostgreSQL and of Quorate, in that order.
     micros: [f64; 2],
 }
 
@@ -74,7 +75,7 @@ pub struct Report<'a> {
     pub scale: u32,
     pub rounds: u32,
     pub seconds: u32,
-    /// Median of a 512-byte write and fdatasync on the disk that both used.
+    /// The median latency of a 512-byte write and fdatasync on the disk that both servers used.
     pub fsync_millis: f64,
     pub postgres_settings: Vec<(String, String)>,
     pub comparisons: Vec<Comparison<'a>>,

@@ -23,7 +23,7 @@ pub enum Kind {
     Script(&'static str),
     /// A statement that runs once in each round.
     Once(&'static str),
-    /// Ten selects of `-S` per round trip.
+    /// Ten of pgbench's select-only (`-S`) queries per round trip.
     TenSelects,
     /// `pgbench -i`.
     Load,

@@ -28,8 +28,8 @@ const PACKET_BYTES: usize = 1_500;
 /// The packets queued on one delayed link. Further packets are dropped, as by a router.
 const PACKETS_IN_FLIGHT: usize = 4_096;
 
-/// The first byte of an IPv4 header without options, followed by the field offsets of a TCP packet
-/// with such a header (RFC 791, RFC 9293).
+/// The first byte of an IPv4 header without options. The constants below give the field offsets in
+/// a TCP packet with such a header (RFC 791, RFC 9293).
 const PLAIN_IPV4: u8 = 0x45;
 const PROTOCOL_AT: usize = 9;
 const ADDRESSES_AT: usize = 12;
@@ -81,8 +81,9 @@ fn address(index: usize) -> Ipv4Addr {
 async fn switch(from: usize, devices: Devices, links: Links) {
     let clients = links.nodes();
     let lines: Vec<_> = (0..clients).map(|to| delay_line(devices.clone(), to)).collect();
-    // For each connection, its link's cut count at the time of the SYN. The number of ports bounds
-    // the size.
+    // For each connection, how often its link had been cut when the SYN was sent. A later cut
+    // raises the link's count and so resets the connection. The number of ports bounds the map's
+    // size.
     let mut cuts_before = HashMap::new();
     let mut buffer = [0; PACKET_BYTES];
     loop {

@@ -16,7 +16,7 @@ const JUMP: Duration = Duration::from_secs(3_600);
 const NEAR: Duration = Duration::from_secs(60);
 const SIGNS: [i64; 2] = [1, -1];
 const SMALL_JUMPS: u32 = 12;
-/// The number of steps to the bound; as many lead back.
+/// The number of steps in which a clock drifts to the bound. It drifts back in as many steps.
 const DRIFT_STEPS: u32 = 200;
 
 /// All clocks jump randomly within the bound.
@@ -30,7 +30,8 @@ pub(super) fn small_jumps(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// The victim's clock drifts to one end of the bound and back, those of the others to the other end.
+/// The victim's clock drifts to one end of the clock bound and back, while the other nodes' clocks
+/// drift to the opposite end and back.
 pub(super) fn drift(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_commits(&scenario.all_nodes(), |scenario| {
         for step in (1..=DRIFT_STEPS).chain((0..DRIFT_STEPS).rev()) {
@@ -58,7 +59,8 @@ pub(super) fn jump(scenario: &mut Scenario<'_>) -> Result<(), String> {
         scenario.victim().server.restart();
         Ok(())
     })?;
-    // A wrong timestamp that the victim has stored could spread only after its restart.
+    // Check all nodes again. If the victim stored a wrong timestamp, it could reach the other nodes
+    // only now, after the restart.
     scenario
         .cluster
         .nodes

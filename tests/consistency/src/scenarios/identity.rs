@@ -27,7 +27,7 @@ const SURPLUS_STAY: Duration = Duration::from_secs(3);
 const COPY_AGE: Duration = Duration::from_secs(3);
 /// A wiped node has to replace its old id within this time.
 const REJOIN_LIMIT: Duration = Duration::from_secs(60);
-/// The difference between the id of a wiped node and the one under which it rejoins.
+/// A node whose disk was wiped rejoins under its old id plus this number.
 const SUCCESSOR_STEP: u64 = 1_000_000;
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(2);
 /// A certificate remains valid throughout its last second.
@@ -99,8 +99,9 @@ pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The victim restarts with its certificate and an empty directory, and has to rejoin under a successor id. A new node then
-/// replaces it, because other faults find the certificate of a node by its id.
+/// The victim restarts with its certificate and an empty directory, and must rejoin under a new id.
+/// It is then replaced by a new node, because other faults look up a node's certificate by its id,
+/// and the two no longer match.
 pub(super) fn wiped_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         let member = scenario.cluster.advertised(scenario.survivor());
@@ -124,7 +125,8 @@ pub(super) fn wiped_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// The victim's certificate expires while it runs, and a second one while it is stopped.
+/// The victim's certificate expires while the node is running. After a renewal, the certificate
+/// expires again while the node is stopped.
 pub(super) fn expired(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let shut_out = scenario.expect_others_commit(|scenario| {
         authority(scenario).expire(scenario.number, SystemTime::now() + CERTIFICATE_LIFE);

@@ -114,7 +114,8 @@ fn set_both_ways(scenario: &Scenario<'_>, pairs: &[(usize, usize)], link: LinkSt
     }
 }
 
-/// A witness serves no SQL, and so passes.
+/// Requires `node` to reject a write with one of `sqlstates`. Always succeeds for a witness, which
+/// serves no SQL.
 fn expect_rejection(node: &LocalNode, sqlstates: &[&str]) -> Result<(), String> {
     node.sql_target().map_or(Ok(()), |node| probe::expect_rejection(&node, sqlstates))
 }

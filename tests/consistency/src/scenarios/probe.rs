@@ -19,7 +19,8 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
 /// After a fault, a node must commit again within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const GAP: Duration = Duration::from_millis(100);
-/// This many random keys miss a given one of four shards once in ten thousand times.
+/// The number of random keys per probe. The chance that they all miss a given one of four shards is
+/// one in ten thousand.
 const KEYS: usize = 32;
 const SCHEMA: &str = "create table if not exists probes (key bigint primary key)";
 
@@ -45,8 +46,8 @@ pub fn await_commit(node: &SqlTarget) -> Result<(), String> {
     retry(node, RECOVERY_LIMIT, insert).map(drop)
 }
 
-/// Commits repeatedly, the last time after `stop` is set. Returns the longest commit, including its
-/// retries.
+/// Commits repeatedly until `stop` is set, and then once more. Returns the duration of the slowest
+/// commit, including its retries.
 pub fn commit_until_stopped(node: &SqlTarget, stop: &AtomicBool) -> Result<Duration, String> {
     let mut longest = Duration::ZERO;
     loop {

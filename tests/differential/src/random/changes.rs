@@ -12,8 +12,8 @@ use crate::wire::Answer;
 
 const GRAMMAR: &str = "tests/differential/changes.grammar";
 const STEPS_PER_ROUND: usize = 120;
-/// The SQLSTATEs of PostgreSQL's implementation limits and bugs. A step that fails with one has no
-/// effect there, and is not sent to Quorate.
+/// The SQLSTATEs of PostgreSQL's implementation limits and bugs. A step that fails with one of
+/// these changes nothing in PostgreSQL, so it is not sent to Quorate.
 const POSTGRES_LIMITS: [&str; 3] = ["0A000", "55006", INTERNAL_ERROR];
 
 #[derive(Default)]
@@ -89,7 +89,8 @@ impl Runner<'_> {
         Ok(expected.error.is_some())
     }
 
-    /// Removes steps after the setup for as long as the last step still shows a difference.
+    /// Shortens a failing script: removes steps after the first `setup` ones, as long as the last
+    /// step still shows a difference.
     fn shrink(&self, mut steps: Vec<String>, setup: usize) -> Result<Vec<String>, String> {
         let mut chunk = steps.len().saturating_sub(setup + 1).next_power_of_two();
         while chunk > 0 {

@@ -93,7 +93,8 @@ impl Generator {
     /// Statements that make three tables with rows and indexes, and two views over them.
     pub fn schema(&mut self) -> Vec<String> {
         let own = COLUMNS.map(|(column, kind)| (column.to_owned(), kind)).to_vec();
-        // The planner scans tables this small sequentially unless that is disabled.
+        // Disable sequential scans in some rounds. The planner would otherwise never use an index
+        // on tables this small.
         let reads = if self.chance(40) { "off" } else { "on" };
         let mut statements = vec![format!("set enable_seqscan = {reads}")];
         let keys = ["a int primary key", "a int", "a int unique"];
@@ -415,7 +416,8 @@ impl Generator {
         } else {
             String::new()
         };
-        // An aggregate over outer columns alone would belong to the outer query.
+        // Aggregate only the subquery's own columns. An aggregate over outer columns alone would
+        // belong to the outer query.
         format!("select {} from {from}{filter}", self.aggregate(&own, kind))
     }
 

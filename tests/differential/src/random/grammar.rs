@@ -33,7 +33,8 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
-    /// Reduces each rule that the rule `list` names to one random alternative.
+    /// The alternatives of the rule `list` are names of other rules. For each of those rules, picks
+    /// one alternative at random and discards the others.
     pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
         let rules = self.alternatives(list)?.to_vec();
         for rule in rules {
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equals_suffix_repeats_the_previous_expansion() {
+    fn grammar_equals_suffix_repeats_the_previous_expansion() {
         let grammar = Grammar::parse("x:\n  a // {y}\n", &[("y", "b")]);
         let all = |template| -> BTreeSet<String> {
             let expand = |seed| grammar.expand(template, &mut StdRng::seed_from_u64(seed));

@@ -27,9 +27,9 @@ pub struct Query {
 }
 
 impl Query {
-    /// The query for the reference plan. [`FALLIBLE`] is generated only where a filter removes the
-    /// rows for which it fails. The reference plan may evaluate it before that filter, so it reads
-    /// the stored result `number` instead.
+    /// The SQL to run under the reference plan. The generator uses the cast [`FALLIBLE`] only where
+    /// a filter removes the rows for which the cast fails. The reference plan may evaluate the cast
+    /// before that filter, so this query reads the precomputed column `number` instead.
     pub fn reference_sql(&self) -> String {
         self.sql.replace(FALLIBLE, "number")
     }
@@ -40,7 +40,8 @@ struct Column {
     sql: String,
     group: &'static Group,
     ty: &'static Type,
-    /// The column represents several equal values, so no expression may distinguish between them.
+    /// Whether the column comes from a GROUP BY, DISTINCT or set operation. It then holds any one
+    /// of several equal values (such as 1.0 and 1.00), so no expression may tell them apart.
     is_merged: bool,
 }
 
@@ -54,7 +55,7 @@ impl Column {
 #[derive(Clone)]
 struct Source {
     sql: String,
-    /// One integer column of each item.
+    /// One integer column from each table or subquery in the FROM clause.
     ids: Vec<String>,
     columns: Vec<Column>,
 }
@@ -65,7 +66,7 @@ pub struct Generator<'a> {
     aliases: u32,
     /// The types and values of the parameters, if the statement is prepared.
     parameters: Option<Vec<(String, String)>>,
-    /// The last sort key. Reusing it lets the planner omit a sort.
+    /// The most recently generated sort key. Reusing it lets the planner omit a sort.
     sort_key: Option<String>,
 }
 
@@ -149,7 +150,8 @@ impl<'a> Generator<'a> {
     fn search(&mut self) -> String {
         let table = self.table();
         let shown = self.column(&table);
-        // Most partition and index keys begin with the first column.
+        // Prefer a condition on the first column, because most partition keys and indexes begin
+        // with it.
         let condition = if self.chance(60) {
             self.comparison(&table.columns[0])
         } else {

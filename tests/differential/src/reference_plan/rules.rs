@@ -36,8 +36,8 @@ impl Round<'_> {
         self.take_steps(&steps)?;
         for (list, is_ordered) in [("ordered", true), ("unordered", false)] {
             for rule in grammar.alternatives(list)? {
-                // Each rule has its own generator, so its number of queries does not change the
-                // next rule's queries.
+                // Give each rule its own random generator, so that the number of queries drawn for
+                // one rule does not change the queries of the next.
                 let mut own = StdRng::seed_from_u64(random.random());
                 let (mut drawn, mut is_applied) = (0, false);
                 while !is_applied && drawn < MAXIMUM_QUERIES_PER_RULE {

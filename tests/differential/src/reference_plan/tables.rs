@@ -11,14 +11,15 @@ use rand::seq::IndexedRandom;
 use super::types::{self, Group, Type};
 
 const TABLES: usize = 5;
-/// The reference plan of three joined tables reads their whole product.
+/// The maximum number of rows per table. It is small, because the reference plan for a join of
+/// three tables reads their whole cross product.
 const MAXIMUM_ROWS: u32 = 10;
 pub const COLUMNS: [&str; 3] = ["a", "b", "c"];
 
 pub struct Step {
     pub sql: String,
-    /// Set where partition bounds may overlap or a type may lack the index method. The tables have
-    /// the same rows if such a step fails.
+    /// Whether the statement is allowed to fail, because its partition bounds may overlap or its
+    /// type may not support the index method. Such a failure does not change the tables' rows.
     pub may_fail: bool,
 }
 

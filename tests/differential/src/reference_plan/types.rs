@@ -95,11 +95,12 @@ static DATES: Group = Group {
     ])
 };
 
-/// Which of several equal `citext` values represents a group is unspecified, so the result is
-/// compared only as `citext`.
+/// The group for a `citext` column after GROUP BY or DISTINCT. Which spelling of equal values is
+/// returned is unspecified, so the column may be compared only as `citext`.
 pub static CASELESS: Group = group(&[CITEXT]);
 
-/// The groups whose types convert to each other. Repetition sets their weights.
+/// The groups whose types convert to each other. A group that is listed more often is drawn more
+/// often.
 pub static MIXED: [&Group; 7] = [&STRINGS, &DATES, &NUMBERS, &STRINGS, &DATES, &STRINGS, &NUMBERS];
 
 const CONTAINMENT: &[&str] = &["@>", "<@", "&&"];
@@ -173,7 +174,7 @@ pub static OTHERS: [Group; 20] = [
     group(&[exact("tsvector", &["", "a", "b", "ab", "a b", "a:1"])]),
 ];
 
-/// The types that are drawn as keys of hash partitions.
+/// Whether the generator may use this type as a hash partition key.
 pub fn can_partition_by_hash((group, ty): (&Group, &Type)) -> bool {
     let is_mixed = MIXED.iter().any(|mixed| std::ptr::eq(*mixed, group));
     let others = [

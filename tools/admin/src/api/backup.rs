@@ -43,7 +43,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Creates a snapshot at `now`, or without it at the latest restorable time.
+    /// Runs the operation. `Create` takes its snapshot at `now`, or at the latest restorable time
+    /// if `now` is `None`.
     pub fn run(&self, archive: &Archive, now: Option<Timestamp>) -> archive::Result<Summary> {
         match self {
             Operation::List => {}

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use self::disk::DiskStatus;
 pub use self::redundancy::Redundancy;
 
-/// The node state, and the storage condition, after storage has read a corrupt block.
+/// The value that both the node's state and its storage condition have after storage has read a
+/// corrupt block.
 pub const CORRUPT: &str = "corrupt";
 
 /// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
@@ -84,7 +85,8 @@ pub struct NodeEntry {
     /// `None` while the node does not answer heartbeats.
     #[serde(default)]
     pub disk: Option<DiskHealth>,
-    /// This and the clock fields are `None` while the node does not answer heartbeats.
+    /// The round-trip time to the node. This field and the two clock fields are `None` while the
+    /// node does not answer heartbeats.
     pub round_trip_ms: Option<f64>,
     /// The node's own bound on its clock's distance from cluster time.
     pub clock_bound_ms: Option<f64>,

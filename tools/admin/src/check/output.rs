@@ -103,7 +103,8 @@ impl Output {
         }
     }
 
-    /// Prints the summary. Damage decides the exit code even if the check is incomplete.
+    /// Prints the summary. If damage was found, the exit code reports it even if the check is
+    /// incomplete.
     pub fn finish(mut self, result: Result<(), Exit>) -> Result<(), Exit> {
         self.bar.finish_and_clear();
         let problems = self.document.problems.len();

@@ -27,7 +27,8 @@ use crate::backup::{absolute, ask, print_line};
 use crate::local_node::LocalNode;
 use crate::status;
 
-// The variables of `quorate sql` are not declared here, because a variable that is set would require `--table`.
+// The environment variables of `quorate sql` are not bound to these options. Clap treats a set
+// variable as a given option, and would then demand `--table`.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One table")]
 pub struct TableOptions {
@@ -46,7 +47,8 @@ pub struct TableOptions {
     /// The role that creates and owns the new table [default: QUORATE_USER, or admin].
     #[arg(long, requires = "table", value_name = "ROLE")]
     user: Option<String>,
-    /// Its password; prefer QUORATE_PASSWORD [default: the one in the data directory].
+    /// Password of the --user role; prefer QUORATE_PASSWORD [default: the one in the data
+    /// directory].
     #[arg(long, requires = "table")]
     password: Option<String>,
     /// Where to put a temporary copy of the system tables [default: the system's temporary directory].
@@ -115,7 +117,8 @@ impl Source {
         }
         let archive = Archive::connect(&location, key_file.as_deref())?;
         let is_own = archive.cluster_id().to_string() == status.cluster_id;
-        // A flush avoids waiting for the next edit of an idle database.
+        // The archive of an idle database is extended only rarely. Ask the node to flush it,
+        // instead of waiting for the next manifest edit.
         if is_own
             && archive.idle_interval().is_some()
             && ask::<serde_json::Value>(&running, &Request::Flush).await.is_ok()

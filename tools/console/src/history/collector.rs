@@ -61,12 +61,12 @@ impl Collector {
         &self.reports
     }
 
-    /// The last `seconds`, added up over all nodes.
+    /// The chart points for the last `seconds` seconds, summed over all nodes.
     pub fn points(&self, seconds: u64) -> Vec<Point> {
         series::points(self.rings.values(), self.end(), seconds)
     }
 
-    /// The last `seconds`, for each node.
+    /// The resource use in the last `seconds` seconds, separately for each node.
     pub fn resources(&self, seconds: u64) -> Vec<ResourcePoint> {
         resources::points(&self.rings, self.end(), seconds)
     }

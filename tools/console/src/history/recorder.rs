@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn first_missed_and_repeated_slots_lose_nothing() {
+    fn recorder_loses_no_counts_in_first_missed_or_repeated_slots() {
         let mut recorder = Recorder::new(INTERVAL * 10 - Duration::from_millis(1));
         for (slot, total) in [(10, 5), (11, 9), (11, 10), (14, 18)] {
             recorder.record(INTERVAL * slot, &writes(total), None);

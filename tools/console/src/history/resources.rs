@@ -11,7 +11,7 @@ use super::{INTERVAL, Ring, SLOTS};
 /// The resource usage of a node and its query processors at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Since the node started.
+    /// The CPU time used since the node started.
     pub cpu: Duration,
     pub memory_bytes: u64,
     pub disk_used_bytes: u64,
@@ -28,7 +28,8 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// `cpu_before` is the CPU time at the start of the `slots`.
+    /// Computes the use over the last `slots` slots. `cpu_before` is the CPU time at the start of
+    /// the first of them.
     pub(super) fn new(usage: Usage, cpu_before: Duration, slots: u64) -> Resources {
         let cores = usage.cpu.saturating_sub(cpu_before).div_duration_f32(INTERVAL) / slots as f32;
         let disk = usage.disk_used_bytes as f32 / usage.disk_size_bytes.max(1) as f32;
@@ -39,7 +40,7 @@ impl Resources {
         }
     }
 
-    /// The mean of CPU use, and the peaks of the others.
+    /// Combines several samples into the mean CPU use and the peak memory and disk use.
     fn combine(all: &[Resources]) -> Resources {
         let peak = |value: fn(&Resources) -> f32| all.iter().map(value).fold(0.0, f32::max);
         Resources {
@@ -58,7 +59,7 @@ pub struct ResourcePoint {
     nodes: BTreeMap<u32, Resources>,
 }
 
-/// The points of the `seconds` up to the slot `end`.
+/// The chart points for the `seconds` seconds that end with slot `end`.
 pub(super) fn points(rings: &BTreeMap<u32, Ring>, end: u64, seconds: u64) -> Vec<ResourcePoint> {
     let slots = (seconds / INTERVAL.as_secs()).clamp(1, SLOTS as u64);
     let width = slots.div_ceil(POINTS);

@@ -31,7 +31,8 @@ struct Period {
     slots: Option<(u64, u64)>,
 }
 
-/// The points of the `seconds` up to the slot `end`. Periods without any sample are left out.
+/// The chart points for the `seconds` seconds that end with slot `end`. Periods without any sample
+/// are left out.
 pub(super) fn points<'a>(
     rings: impl Iterator<Item = &'a Ring>,
     end: u64,

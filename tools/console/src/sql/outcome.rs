@@ -9,7 +9,8 @@ const MAXIMUM_ROWS: usize = 1_000;
 pub const MAXIMUM_BYTES: usize = 2 << 20;
 /// The memory of a value besides its text.
 const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
-/// Results kept of a script: the first ones, and the last.
+/// The maximum number of results kept for a script. A longer script keeps its first results and its
+/// last one.
 const MAXIMUM_TABLES: usize = 100;
 const MAXIMUM_NOTICES: usize = 100;
 /// The built-in integer, floating-point and numeric types.
@@ -64,7 +65,7 @@ pub struct Column {
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<Option<String>>>,
-    /// Rows after `rows` that did not fit.
+    /// The number of further rows that were dropped because of the size limits.
     omitted_rows: u64,
     tag: String,
 }
@@ -72,7 +73,8 @@ pub struct Table {
 #[derive(Debug, Default, Serialize)]
 pub struct Outcome {
     pub results: Vec<Table>,
-    /// Results before the last one that did not fit.
+    /// The number of results that were dropped because of `MAXIMUM_TABLES`. They precede the last
+    /// result.
     omitted_results: u64,
     pub notices: Vec<ServerMessage>,
     omitted_notices: u64,

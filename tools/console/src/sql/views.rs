@@ -1,6 +1,7 @@
 //! The statements behind the console's pages. They run as the role that signed in, so the server decides what it sees.
 
-/// The settings of the connection that runs them. No object of a user can shadow a name that they use.
+/// The settings of the connection that runs these statements. The search path keeps user-defined
+/// objects from shadowing the names that the statements use.
 pub const SETTINGS: &[(&str, &str)] = &[
     ("search_path", "pg_catalog"),
     ("statement_timeout", "10s"),
@@ -16,8 +17,8 @@ pub fn find(name: &str) -> Option<&'static str> {
     VIEWS.iter().find(|(own, _)| *own == name).map(|(_, sql)| *sql)
 }
 
-/// Each query aliases its main relation `console_view`, so that the `statements` view can filter
-/// them out. `$1` is the OID of a relation.
+/// The query of each page. Every query gives its main relation the alias `console_view`, so that
+/// the `statements` page can hide the console's own queries. `$1` is the OID of a relation.
 const VIEWS: &[(&str, &str)] = &[
     (
         "sessions",

@@ -43,7 +43,8 @@ impl Origin {
         }
     }
 
-    /// The route to the peer may use another interface than the one that the query came in on.
+    /// Clears the interface index in the control message, so that the kernel chooses the outgoing
+    /// interface. The route to the peer may not use the interface on which the query arrived.
     fn clear_interface(&mut self) {
         let index = if self.control.header.cmsg_level == libc::IPPROTO_IP { 0..4 } else { 16..20 };
         self.control.data[index].fill(0);

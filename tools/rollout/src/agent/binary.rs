@@ -117,7 +117,8 @@ pub async fn describe(path: &Path) -> Result<Release, String> {
         command::run(&arguments(SUBCOMMAND), &request, PROBE_TIMEOUT).await.map_err(unusable)?;
     match serde_json::from_slice::<Result<Response, String>>(&output.stdout) {
         Ok(Ok(Response::Release(release))) => Ok(release),
-        // Only the first release has no agent.
+        // A usage error means that the binary has no `rollout-agent` command, which is true only of
+        // the first release.
         _ if output.status.code() == Some(EXIT_USAGE) => Ok(Release {
             version: version.to_owned(),
             oldest_cluster_version: 1,

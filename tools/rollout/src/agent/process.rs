@@ -106,8 +106,8 @@ impl Spawned {
 }
 
 impl Launch {
-    /// Reads the launch of a running process. Output that did not go to a file will go to
-    /// `default_log`.
+    /// Reads the command line, environment and working directory of a running process. If its
+    /// standard error is not a file, a restarted process logs to `default_log`.
     pub fn of(process: ProcessId, default_log: PathBuf) -> Result<Launch, String> {
         let list = |name| {
             let path = proc(process.pid, name);
@@ -173,7 +173,8 @@ impl Launch {
                 .spawn()
         };
         let child = spawn().map_err(|error| failed("start", binary, &error))?;
-        // Until `child` is dropped nothing reaps it, so its entry exists even if it has exited.
+        // Nothing reaps the process until `child` is dropped, so its `/proc` entry exists even if
+        // it has already exited.
         let (.., process) = child.id().and_then(stat).ok_or("could not read /proc")?;
         Ok(Spawned { process, log: self.log.clone(), log_offset })
     }

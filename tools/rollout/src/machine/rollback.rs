@@ -66,7 +66,8 @@ impl Upgrade {
         let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());
         for (id, previous) in &self.progress.previous {
             let Some(node) = view.node(*id) else {
-                // Without an error, the node has been removed from the cluster and the policy.
+                // The node is missing from the view. If every agent answered, the node has been
+                // removed from the cluster and the policy, and needs no rollback.
                 match unobserved() {
                     Some(reason) => return Some(reason),
                     None => continue,

@@ -49,8 +49,8 @@ fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
     assert_eq!(fleet.versions, [1; 4]);
 }
 
-/// Kills the first run at its `point`th kill point, and runs the rollout again. `None` if the first
-/// run ended earlier.
+/// Kills the first run at the kill check with index `point`, and runs the rollout again. Returns
+/// `None` if the first run ended before that check.
 fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     let (mut fleet, mut chances) = (Fleet::new(defect), 0..);
     let rollout = fleet.prepare(NEW).expect("accepted");
@@ -145,7 +145,7 @@ fn abort_at_any_step_restores_first_ring() {
 }
 
 #[test]
-fn wrong_clusters_and_binaries_are_refused() {
+fn preflight_refuses_wrong_clusters_and_binaries() {
     let cases: [(fn(&mut Fleet), &str); 7] = [
         (
             |fleet| fleet.policy.clusters[QA].id = Some("other".to_owned()),

@@ -102,7 +102,8 @@ impl Upgrade {
                 self.restored.insert(node);
                 self.restore_error = self.restore_error.take().or(result.err());
             }
-            // These are retried until an observation shows their effect or the stage times out.
+            // Nothing to record: these operations are retried until an observation shows their
+            // effect or the stage times out.
             (Operation::Hold | Operation::Finalize, Err(_))
             | (Operation::Drain | Operation::Undrain, _) => {}
         }
@@ -186,7 +187,8 @@ impl Upgrade {
             reason: format!("{}: waiting for the maintenance window at {until}", context.name),
             until,
         });
-        // Until its first node is upgraded, a cluster's health says nothing about the binary.
+        // Do not check the health gates while waiting for the first maintenance window. Until a
+        // node is upgraded, the cluster's health says nothing about the new binary.
         if let Some(closed) = closed.clone().filter(|_| self.progress.previous.is_empty()) {
             self.attempt = Attempt::default();
             return closed;

@@ -12,7 +12,8 @@ use crate::time::Time;
 
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const DAY_MINUTES: u32 = 24 * 60;
-/// A daylight saving change can skip a window for one week.
+/// How many days ahead to search for a window. Two weeks are needed, because a daylight saving
+/// change can skip a weekly window once.
 const SEARCH_DAYS: usize = 15;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +96,8 @@ impl Schedule {
         if self.is_open(now) {
             return now;
         }
-        // A window opens at its start, which occurs twice if the clock is set back, or when the clock jumps into it.
+        // Collect the times at which a window can open: its start time, which occurs twice if the
+        // clock is set back, and any clock change that jumps into the window.
         let mut candidates = Vec::new();
         let today = self.zone.to_datetime(now.timestamp()).date();
         for day in today.series(1.day()).take(SEARCH_DAYS) {

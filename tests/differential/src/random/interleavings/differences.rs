@@ -31,7 +31,8 @@ impl Difference<'_> {
             || self.is_cursor_on_replaced_row()
     }
 
-    /// SQL does not say in which order a statement visits its rows and constraints.
+    /// Whether the servers may differ only in the order in which the statement visits its rows and
+    /// constraints. SQL does not specify that order.
     fn is_order_of_checks(&self) -> bool {
         let is_stopped = |status: &Status| {
             let is_data_error = |code: &str| code.starts_with("22") || code.starts_with("23");
@@ -43,8 +44,9 @@ impl Difference<'_> {
                 || (one_waits && self.hides_conflicts()))
     }
 
-    /// Because that order is unspecified, a waiting statement may hold different locks on each
-    /// server.
+    /// Whether the difference may come from the locks that another session's waiting statement
+    /// holds. These can differ between the servers, because the order of visiting rows is
+    /// unspecified.
     fn is_lock_of_waiting_statement(&self) -> bool {
         self.waiter.map(|waiter| waiter.step.session).is_some_and(|waiter| {
             waiter != self.step.session
@@ -54,8 +56,9 @@ impl Difference<'_> {
         })
     }
 
-    /// Quorate's key checks wait only for sessions that insert or delete the key. PostgreSQL also
-    /// waits for other writers of its row.
+    /// Whether Quorate reported a key conflict at once where PostgreSQL waits. Quorate's key checks
+    /// wait only for sessions that insert or delete the key; PostgreSQL also waits for other
+    /// writers of the row.
     fn is_conflict_reported_without_wait(&self) -> bool {
         let Status::Waiting(blockers) = self.postgres else { return false };
         let holds_row = |session: &usize| {
@@ -69,14 +72,16 @@ impl Difference<'_> {
                 || matches!(self.quorate.sqlstate(), Some("23505" | "23503")))
     }
 
-    /// These constraints lock a range of their index when they are checked, and compare only committed rows.
+    /// Whether a server waits on a deferrable unique constraint or an exclusion constraint. In
+    /// Quorate, checking these locks a range of the index and compares only committed rows.
     fn is_wait_for_deferrable_key_or_exclusion(&self) -> bool {
         let setup = &self.schedule.setup;
         (setup.contains("exclude using") || setup.contains("unique deferrable"))
             && (self.postgres.is_waiting() || self.quorate.is_waiting())
     }
 
-    /// PostgreSQL locks a parent again if a transaction updates a child that it has already written.
+    /// Whether PostgreSQL waits because it checks a foreign key again. It locks the parent row a
+    /// second time if a transaction updates a child row that it has already written.
     fn is_repeated_parent_check(&self) -> bool {
         let is_stopped_in_postgres = self.postgres.is_waiting() || self.avoids_waits();
         let writes_twice = |session: usize| {
@@ -93,19 +98,23 @@ impl Difference<'_> {
             && (0..self.history.open.len()).any(writes_twice)
     }
 
-    /// PostgreSQL's FOR KEY SHARE always waits for the locks on a row's newer versions.
+    /// Whether PostgreSQL waits despite SKIP LOCKED or NOWAIT. Its FOR KEY SHARE always waits for
+    /// the locks on a row's newer versions.
     fn is_wait_despite_skip_locked(&self) -> bool {
         self.has("key share") && self.avoids_waits() && self.postgres.is_waiting()
     }
 
-    /// Quorate restarts a statement after a wait, so it evaluates nothing on the outdated rows.
+    /// Whether only PostgreSQL divided by zero after a lock wait. Quorate restarts a statement
+    /// after a wait, so it evaluates no expression on the outdated rows.
     fn is_effect_of_restart(&self) -> bool {
         self.own_wait().is_some()
             && self.postgres.sqlstate() == Some("22012")
             && self.quorate.sqlstate().is_none()
     }
 
-    /// Privileges are read when a client's statement starts or runs again. PostgreSQL reads them for each statement of a block.
+    /// Whether a GRANT or REVOKE committed while the statement waited. Quorate reads privileges
+    /// when a client's statement starts or restarts; PostgreSQL reads them for each statement
+    /// inside a `DO` block.
     fn is_privilege_changed_during_wait(&self) -> bool {
         let is_change = |sql: &String| sql.starts_with("grant ") || sql.starts_with("revoke ");
         [self.postgres, self.quorate].iter().any(|status| status.sqlstate() == Some("42501"))
@@ -114,7 +123,8 @@ impl Difference<'_> {
             })
     }
 
-    /// `WHERE CURRENT OF` finds its row by the primary key.
+    /// Whether a cursor's row may have been replaced since DECLARE. Quorate's `WHERE CURRENT OF`
+    /// finds the row by its primary key, so it may find another row than PostgreSQL does.
     fn is_cursor_on_replaced_row(&self) -> bool {
         let since = self.history.open[self.step.session].commits_before_cursor;
         self.has("current of")

@@ -3,7 +3,8 @@
 use super::schedule::Step;
 use crate::wire::Answer;
 
-/// Precedes the amount that a statement adds to the counters for each row that it changes.
+/// Starts an SQL comment that states how much the statement adds to the counters for each row that
+/// it changes.
 const ADDS: &str = "/* adds ";
 
 #[derive(Clone, Default)]
@@ -14,7 +15,7 @@ pub struct Transaction {
     /// How many commits preceded the transaction's latest DECLARE.
     pub commits_before_cursor: usize,
     added: i64,
-    /// Each with the value of `added` when it was set.
+    /// The name of each savepoint, and the value of `added` when the savepoint was set.
     savepoints: Vec<(String, i64)>,
 }
 
@@ -84,7 +85,8 @@ mod tests {
     use super::*;
     use crate::wire::Diagnostic;
 
-    /// Each step has its tag, or none if it fails, and the transaction's state afterwards.
+    /// Records the steps of one session, and returns the committed total. Each step has its SQL,
+    /// its command tag (`None` if it fails) and the transaction status after it.
     fn total(steps: &[(&str, Option<&str>, u8)]) -> i64 {
         let mut history = History::new(1);
         for &(sql, tag, state) in steps {

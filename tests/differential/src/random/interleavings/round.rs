@@ -59,7 +59,8 @@ struct Round<'a> {
     queue: VecDeque<Step>,
     waiter: Option<Waiter>,
     history: History,
-    /// Sessions whose transaction waited while rows were replaced. It may have matched other rows than in PostgreSQL.
+    /// Sessions whose transaction waited for a lock while another replaced rows. Such a transaction
+    /// may have matched different rows in Quorate than in PostgreSQL.
     uncertain: BTreeSet<usize>,
     report: Report,
 }
@@ -141,13 +142,15 @@ impl Round<'_> {
         if let Some(position) = self.queue.iter().position(|step| Some(step.session) != waiting) {
             return self.queue.remove(position);
         }
-        // A shrunk episode may have lost the ends of its transactions.
+        // Commit the transactions that are still open, because shrinking may have removed their
+        // COMMIT.
         let is_open = |session: &usize| self.history.open[*session].is_block;
         let mut others = (0..self.history.open.len()).filter(|session| Some(*session) != waiting);
         others.find(is_open).map(|session| Step { session, sql: "commit".to_owned() })
     }
 
-    /// Returns the session if its transaction has ended.
+    /// Sends a step to the servers, and waits until it finishes or blocks. Returns the step's
+    /// session if its transaction has ended.
     fn start(&mut self, step: Step) -> Result<Option<usize>, Stop> {
         self.report.steps += 1;
         self.quorate.send(step.session, &step.sql)?;
@@ -173,8 +176,8 @@ impl Round<'_> {
         Ok(self.finish(&step, &answer))
     }
 
-    /// Completes the waiting statement if its lock was released. Returns its session if its
-    /// transaction has ended.
+    /// Completes the waiting statement if the lock that it waits for was released. Returns the
+    /// statement's session if its transaction has ended.
     fn resume(&mut self) -> Result<Option<usize>, Stop> {
         let Some(Waiter { step, commits_before }) = self.waiter.clone() else { return Ok(None) };
         if replaces_rows(&self.history.commits[commits_before..].concat()) {
@@ -239,7 +242,7 @@ impl Round<'_> {
         })
     }
 
-    /// Returns the session if its transaction has ended.
+    /// Records the answer to a step. Returns the step's session if its transaction has ended.
     fn finish(&mut self, step: &Step, answer: &Answer) -> Option<usize> {
         self.history.record(step, answer);
         if answer.state == b'I' {

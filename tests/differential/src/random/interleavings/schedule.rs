@@ -7,16 +7,18 @@ use rand::{Rng, SeedableRng};
 use super::Mode;
 use crate::random::grammar::Grammar;
 
-/// The role of the sessions, other than the administrator's.
+/// The role that all sessions use, except for the administrator's session.
 pub const ROLE: &str = "diff_interleavings_user";
 const FOLDER: &str = "tests/differential/interleavings";
 /// Consecutive seeds cycle through these topics.
 const TOPICS: [&str; 6] =
     ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
-/// More would mostly make the episode's transaction fail early.
+/// The maximum number of interferences (statement sequences that other sessions run during an
+/// episode's main transaction). More would mostly make that transaction fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// Marks a step of an interference that a third session runs.
+/// Marks a step that a third session runs: neither the session of the main transaction, nor the one
+/// that runs the other steps of the same interference.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +38,8 @@ pub struct Episode {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Client {
     pub concurrency: String,
-    /// Sets a savepoint after each statement of a block, and returns to it after an error.
+    /// Whether the client sets a savepoint after each statement of a transaction block, and rolls
+    /// back to it after an error.
     pub recovers: bool,
 }
 
@@ -125,13 +128,14 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
         let other = (main + random.random_range(1..clients)) % clients;
         scripts[other].extend(script("{interference}", random)?);
     }
-    // The transaction's steps run at the times 0, 100 and so on. The others run between its first statement and its end.
+    // Steps are ordered by a logical time. The main transaction's steps get the times 0, 100, 200
+    // and so on. Other sessions' steps get random times between its first statement and its end.
     let end = (transaction.len() - 1) * 100;
     let mut timed: Vec<(usize, Step)> = Vec::new();
     timed.extend((0..).step_by(100).zip(transaction.into_iter().map(|sql| step(main, sql))));
     for (session, statements) in scripts.into_iter().enumerate() {
-        // Many bugs need a whole interference around one statement, which uniform times rarely
-        // give.
+        // Half of the time, cluster this session's steps around one statement of the main
+        // transaction. Many bugs need that, and uniformly random times rarely produce it.
         let step_time = random.random_range(1..=end / 100) * 100;
         let span = match random.random_bool(0.5) {
             true => (step_time - 100).max(100)..(step_time + 100).min(end),

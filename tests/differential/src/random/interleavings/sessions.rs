@@ -10,7 +10,8 @@ use crate::side::Side;
 use crate::wire::{Address, Answer, Connection};
 
 const SCHEMA: &str = "diff_interleavings";
-/// How often the observer asks whether a running statement waits. No result depends on these.
+/// The first and the longest interval at which the observer checks whether a running statement
+/// waits for a lock. They affect only the speed of a run, not its results.
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const LONGEST_POLL: Duration = Duration::from_millis(500);
 /// The most rows that a log line shows.
@@ -112,7 +113,8 @@ impl Session {
         Ok(Session { statements, answers, process_id, is_running: false })
     }
 
-    /// The connection's read timeout bounds the total time of repeated calls.
+    /// Waits up to `time` for the running statement's answer. A caller may retry without a limit of
+    /// its own, because the connection's read timeout eventually causes an error.
     fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
         let answer = match self.answers.recv_timeout(time) {
             Ok(answer) => answer.map_err(|error| format!("a session has no answer: {error}")),
@@ -145,8 +147,9 @@ impl Sessions {
         all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
         all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
         all.grant_all()?;
-        // The invariants compare index scans with sequential scans. The cost penalty of the latter
-        // would trigger PostgreSQL's JIT.
+        // Prefer index scans, because the invariants compare them with sequential scans. Turn off
+        // JIT, which the cost penalty on the remaining sequential scans would trigger in
+        // PostgreSQL.
         all.query("set enable_seqscan = off; set jit = off")?;
         for client in &schedule.clients {
             let settings =

@@ -18,7 +18,8 @@ impl Generator<'_> {
         fitting.choose(&mut self.random).copied().cloned()
     }
 
-    /// A WHERE clause, or nothing. Most of those in a subquery are correlated.
+    /// Generates a WHERE clause, or an empty string. In a subquery, the clause usually refers to an
+    /// `outer` column.
     pub(super) fn filter(&mut self, source: &Source, depth: u32, outer: &[Column]) -> String {
         let mut terms = Vec::new();
         let column = self.column(source);
@@ -164,7 +165,7 @@ impl Generator<'_> {
         }
     }
 
-    /// An aggregate of integers.
+    /// Generates a scalar subquery that aggregates an integer column.
     pub(super) fn scalar_subquery(&mut self, depth: u32, outer: &[Column]) -> String {
         let inner = self.subquery(depth, outer);
         let value =

@@ -3,7 +3,7 @@
 use membership::disk::DiskHealth;
 use serde::{Deserialize, Serialize};
 
-/// Space is also low if less than this percentage is free, and less than [`AMPLE_BYTES`].
+/// Disk space is low if the free space is below both this percentage and [`AMPLE_BYTES`].
 const LOW_PERCENT: u64 = 15;
 const AMPLE_BYTES: u64 = 16 << 30;
 

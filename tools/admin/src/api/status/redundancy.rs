@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redundancy {
-    /// The minimum over all journals.
+    /// The number of available voters in the journal that has the fewest.
     pub voters_available: usize,
     pub voters_wanted: usize,
-    /// The minimum over all storage shards.
+    /// The number of available replicas of the storage shard that has the fewest.
     pub copies_available: usize,
     pub copies_wanted: usize,
 }

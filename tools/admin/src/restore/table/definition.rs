@@ -44,7 +44,8 @@ const TYPE_FACTS: &str = "\
              || ARRAY(SELECT rngtypid FROM pg_range WHERE rngmultitypid = t.oid)
     FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.oid = $1 AND n.nspname <> 'pg_catalog'";
 /// Selects a type's name, base type and element type, and whether its values are self-contained.
-/// Those of the `reg` types and of `aclitem` name objects that may have been dropped.
+/// Values of the `reg*` types and of `aclitem` are not: they name objects that may have been
+/// dropped.
 const TYPE_LAYER: &str = "\
     SELECT format_type(t.oid, $2), t.typbasetype, t.typtypmod, t.typelem,
            n.nspname = 'pg_catalog' AND t.typname NOT LIKE 'reg%' AND t.typname <> 'aclitem'
@@ -53,7 +54,8 @@ const TYPE_LAYER: &str = "\
 pub struct Request<'a> {
     pub name: &'a str,
     pub new_name: Option<&'a str>,
-    /// Whether an oid means the same table in the past and in the present.
+    /// Whether an OID identifies the same table in the archive and in the running cluster, so that
+    /// a renamed table can be found by its OID.
     pub follows_renames: bool,
     pub time: WallTime,
 }
@@ -127,7 +129,8 @@ impl Definition {
         if !table.get::<_, bool>(3) {
             return Err(usage(format!("{source} was not a table at {time}")));
         }
-        // Policies that were added since must hide the past rows too.
+        // If row security has been enabled on the table since the restore time, it must protect the
+        // restored rows too.
         let mut has_row_security: bool = table.get(4);
         for oid in [present_oid, Some(oid).filter(|_| request.follows_renames)] {
             let now = present.query_opt(TABLE, &[&oid]).await.map_err(sql_error)?;

@@ -44,7 +44,8 @@ struct Attempt<'a> {
     writer: Session,
     /// The table that is filled, as SQL text.
     table: String,
-    /// The size at which a transaction on the staging table commits; `None` without one.
+    /// The size at which each transaction on the staging table commits. `None` if the load uses a
+    /// single transaction and no staging table.
     transaction_bytes: Option<u64>,
     uncommitted: Size,
     rows: u64,
@@ -139,7 +140,8 @@ impl Attempt<'_> {
             progress.set_message(format!("restoring: {} rows", self.rows));
         }
         if self.transaction_bytes.is_some() {
-            // The rename gets a transaction of its own, because DDL conflicts with more than rows do.
+            // Run the rename in a transaction of its own, because a transaction with DDL is more
+            // likely to conflict than one that only writes rows.
             writer.batch_execute("COMMIT").await?;
             let name = quote(&self.definition.name);
             writer
@@ -149,7 +151,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// The outer error means that the commit's outcome is unknown, so the load must not be retried.
+    /// Commits the last transaction. An inner error means that the commit failed. An outer error
+    /// means that its outcome is unknown, so the load must not be retried.
     async fn commit(&self) -> Result<Result<(), Error>, Exit> {
         let is_unknown = |error: &Error| {
             let state = error.code().map_or("08", SqlState::code);
@@ -168,7 +171,8 @@ impl Attempt<'_> {
     /// Ends both sessions and drops the staging table. Returns the size of the last transaction.
     async fn abandon(self, present: &Database, interrupts: &mut Interrupts) -> Size {
         let Attempt { reader, writer, table, transaction_bytes, uncommitted, .. } = self;
-        // The driver would read the rest of the rows before it closes the connection.
+        // Cancel the COPY. Otherwise the driver would read all remaining rows before it closes the
+        // connection.
         let _ = reader.canceller().cancel().await;
         let cleanup = async {
             roll_back(&writer).await;
@@ -213,7 +217,8 @@ async fn create(writer: &Client, table: &str, definition: &Definition) -> Result
         let grantee: &str = row.get(0);
         writer.batch_execute(&format!("REVOKE ALL ON {table} FROM {grantee}")).await?;
     }
-    // Members of `pg_read_all_data` need no grant.
+    // Revoking grants does not keep out members of `pg_read_all_data`, so also enable row security
+    // if the original table has it.
     if definition.has_row_security {
         writer.batch_execute(&format!("ALTER TABLE {table} ENABLE ROW LEVEL SECURITY")).await?;
     }

@@ -22,7 +22,8 @@ use crate::status;
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The archived roles keep their passwords, and only that of `admin` is replaced.
+/// The clone's `pg_hba.conf`. It admits only `admin`, whose password is replaced, because all other
+/// archived roles keep their passwords.
 const ACCESS_RULES: &str = "hostssl all admin 127.0.0.1/32 scram-sha-256\n";
 const NODE_OPTIONS: [&str; 7] = [
     "--sql-addr=127.0.0.1:0",
@@ -71,7 +72,7 @@ impl<'a> TemporaryClone<'a> {
         };
         origin.write(&path)?;
         let engine = open_engine(&path.join("storage"))?;
-        // The pin of a restore expires if this process is killed.
+        // Use `PinKind::Restore`, because that kind of pin expires if this process is killed.
         archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
         write_identity(lock, archive)?;
         write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;

@@ -45,7 +45,7 @@ pub enum Defect {
     NeverReady,
     DiskFull,
     FailsCheck,
-    /// This and the following defects begin half an hour after the start, on all nodes at once.
+    /// This defect and the ones below begin half an hour after the start, on all nodes at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,
@@ -103,7 +103,7 @@ impl Fleet {
             && self.now.since(node.started) >= STARTUP
     }
 
-    /// Voters beyond the quorum; `None` without one.
+    /// The number of working voters beyond the quorum. `None` if the cluster has no quorum.
     fn spare(&self, cluster: usize) -> Option<u32> {
         let nodes = &self.nodes[cluster];
         let voting = nodes.iter().filter(|node| self.votes(node)).count();
@@ -133,7 +133,7 @@ impl Fleet {
             fault_tolerance: FaultTolerance { spare_nodes: self.spare(cluster).unwrap_or(0) },
             nodes: (1..).zip(&self.nodes[cluster]).map(member).collect(),
             journals: vec![Journal { leader: Some(0), lag: Vec::new() }],
-            // The old binary is the first release, which has no hold.
+            // The old binary models the first release, which reports no cluster version.
             cluster_version: (node.binary == NEW).then_some(version),
             ..Status::default()
         }
