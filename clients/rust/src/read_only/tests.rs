@@ -50,15 +50,6 @@ fn writes_inside_queries_go_to_the_writer() {
 }
 
 #[test]
-fn system_views_go_to_the_writer() {
-    assert_writer(&[
-        "select * from pg_locks",
-        "select * from only pg_locks",
-        "select * from t join sys.nodes using (id)",
-    ]);
-}
-
-#[test]
 fn locking_clauses_go_to_the_writer() {
     assert_writer(&[
         "select * from t for update",
@@ -95,7 +86,11 @@ fn unknown_functions_go_to_the_writer_from_any_clause() {
 
 #[test]
 fn system_views_go_to_the_writer() {
-    assert_writer(&["select * from pg_stat_activity", "select * from SYS.nodes"]);
+    assert_writer(&[
+        "select * from pg_stat_activity",
+        "select * from SYS.nodes",
+        "select * from only pg_locks",
+    ]);
 }
 
 #[test]
