@@ -55,18 +55,21 @@ enum Command {
     Check(check::CheckOptions),
     /// Print the connection URL of the local node.
     Url(UrlOptions),
-    /// Initialize a new cluster. Also works while a node started with --join is waiting on the directory.
+    /// Initialize a new cluster. Also works while a node started with --join is waiting on the
+    /// directory.
     Init(InitOptions),
     /// List, drain and decommission nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Change cluster settings, hold or finalize an upgrade, or recover from the loss of half of the voters.
+    /// Change cluster settings, hold or finalize an upgrade, or recover from the loss of half of
+    /// the voters.
     #[command(subcommand)]
     Cluster(ClusterChange),
     /// Show the restorable window, manage named snapshots, and verify the archive.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Prepare a new cluster from an archive, or bring one table into a running cluster, as of any time in its window.
+    /// Prepare a new cluster from an archive, or bring one table into a running cluster, as of any
+    /// time in its window.
     Restore(Box<restore::RestoreCommand>),
     /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
     Clone(restore::RestoreOptions),

@@ -1,10 +1,12 @@
 //! Records the cluster's own events in `sys.events`, and keeps the log within its limits.
 //!
-//! The leader of the first journal observes the cluster and compares that with the state that was last recorded. It commits the
-//! differences as events together with the new state, so each is recorded once, and nothing is written while nothing changes.
+//! The leader of the first journal observes the cluster and compares that with the state that was
+//! last recorded. It commits the differences as events together with the new state, so each is
+//! recorded once, and nothing is written while nothing changes.
 //!
-//! Example with a crash: node 1 commits that node 3 is drained, and dies before it learns the outcome. Node 2 is elected and
-//! reads the state. It records its own election, and the drain only if that commit was lost.
+//! Example with a crash: node 1 commits that node 3 is drained, and dies before it learns the
+//! outcome. Node 2 is elected and reads the state. It records its own election, and the drain only
+//! if that commit was lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

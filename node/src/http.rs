@@ -1,4 +1,5 @@
-//! The node's HTTP routes: health, status, metrics, cluster commands, backup, data checks and the web console.
+//! The node's HTTP routes: health, status, metrics, cluster commands, backup, data checks and the
+//! web console.
 
 pub mod backup;
 pub mod check;

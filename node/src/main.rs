@@ -1,5 +1,5 @@
-//! The `quorate` binary: the allocator and the entry point. The program is this package's library, which cargo can compile
-//! while its dependencies are still being optimized.
+//! The `quorate` binary: the allocator and the entry point. The program is this package's library,
+//! which cargo can compile while its dependencies are still being optimized.
 
 #[global_allocator]
 static ALLOCATOR: limits::CountingAllocator<mimalloc::MiMalloc> =

@@ -1,4 +1,5 @@
-//! `quorate start`: opens the data directory, runs a cluster [`Member`], serves HTTP and SQL, and shuts down.
+//! `quorate start`: opens the data directory, runs a cluster [`Member`], serves HTTP and SQL, and
+//! shuts down.
 
 pub mod access;
 mod announcement;
@@ -130,7 +131,8 @@ impl Server {
         std::future::pending().await
     }
 
-    /// HTTP is served before the node is ready, so that a node without a quorum can be inspected and recovered.
+    /// HTTP is served before the node is ready, so that a node without a quorum can be inspected
+    /// and recovered.
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())

@@ -1,4 +1,5 @@
-//! Fault injection for tests: makes one session panic, to show that the others continue. Debug builds only.
+//! Fault injection for tests: makes one session panic, to show that the others continue. Debug
+//! builds only.
 //!
 //! A statement whose text begins with `/* panic site: PLACE */` panics when it reaches that place.
 

@@ -1,4 +1,5 @@
-//! Connects a session to [`limits`]: its memory account, its interrupts, and the thread it shares with other sessions.
+//! Connects a session to [`limits`]: its memory account, its interrupts, and the thread it shares
+//! with other sessions.
 //!
 //! Parsing, planning and short statements run on the connection's thread, because a thread switch
 //! would cost more than the work. A statement that runs long keeps that thread, and the other
@@ -84,7 +85,8 @@ impl Deadlines {
 struct Interrupts {
     handle: SessionHandle,
     deadlines: Mutex<Deadlines>,
-    /// Whether a deadline is set. Most sessions have none and never take the lock. Only the session writes it.
+    /// Whether a deadline is set. Most sessions have none and never take the lock. Only the session
+    /// writes it.
     has_deadline: AtomicBool,
 }
 

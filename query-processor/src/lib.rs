@@ -1,9 +1,9 @@
 //! The query processor: runs client sessions.
 //!
-//! It holds no durable state. A session arrives from the gateway with its socket and its [`::session::SessionState`]. Its
-//! statements read an MVCC snapshot, and its writes stay with it until COMMIT submits them to the adjudicators. Between
-//! transactions it can move to another query processor. If a query processor crashes, only its open
-//! transactions are lost (S1).
+//! It holds no durable state. A session arrives from the gateway with its socket and its
+//! [`::session::SessionState`]. Its statements read an MVCC snapshot, and its writes stay with it
+//! until COMMIT submits them to the adjudicators. Between transactions it can move to another query
+//! processor. If a query processor crashes, only its open transactions are lost (S1).
 //!
 //! Each module uses only those below it; `cargo xtask tidy` checks that.
 //!

@@ -7,7 +7,8 @@ use protocol::transaction::OUTCOME_RETENTION_NANOS;
 
 use crate::row_cache::RowCacheOptions;
 
-/// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes (`docs/reference/limits.md`).
+/// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes
+/// (`docs/reference/limits.md`).
 const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
 
 /// The configuration of a [`Storage`](crate::Storage).

@@ -189,14 +189,17 @@ pub trait KvView: Send + Sync {
 
 /// An ordered key-value engine.
 ///
-/// Contract: one writer at a time, any number of readers. A batch is atomic over all spaces for crashes: after a crash the
-/// engine holds a prefix of the batches written, at least up to the last `persist`. In a batch a later write to a key wins.
+/// Contract: one writer at a time, any number of readers. A batch is atomic over all spaces for
+/// crashes: after a crash the engine holds a prefix of the batches written, at least up to the last
+/// `persist`. In a batch a later write to a key wins.
 ///
-/// `get`, and a view that is opened while a batch is being written, may see that batch's writes appear one by one, in their
-/// order: a flush or compaction that ends meanwhile makes fjall publish the batch early. Two rules follow:
+/// `get`, and a view that is opened while a batch is being written, may see that batch's writes
+/// appear one by one, in their order: a flush or compaction that ends meanwhile makes fjall publish
+/// the batch early. Two rules follow:
 ///
-/// - A batch puts a superseded version into `History` before it replaces that version in `Latest`, and readers look in
-///   `Latest` first. A read at a timestamp below the batch then finds its version in one of the two.
+/// - A batch puts a superseded version into `History` before it replaces that version in `Latest`,
+///   and readers look in `Latest` first. A read at a timestamp below the batch then finds its
+///   version in one of the two.
 /// - A reader that needs whole batches, such as a copy, opens its view while no batch is being
 ///   written.
 pub trait KvEngine: Send + Sync + 'static {
@@ -223,7 +226,8 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether flushes or compactions are so far behind that further large batches would stall all writes.
+    /// Whether flushes or compactions are so far behind that further large batches would stall all
+    /// writes.
     fn is_congested(&self) -> bool {
         false
     }
@@ -246,13 +250,14 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Bytes that may still be written; `None` if there is no such limit.
     fn free_bytes(&self) -> Option<u64>;
 
-    /// The first corrupt block that a read or a verification has met. Other blocks can still be read.
+    /// The first corrupt block that a read or a verification has met. Other blocks can still be
+    /// read.
     fn corruption(&self) -> Option<String> {
         None
     }
 
-    /// Verifies the checksums of the engine's files, if it has any. `proceed` gets the size of each piece that was read, and
-    /// stops the verification by returning `false`.
+    /// Verifies the checksums of the engine's files, if it has any. `proceed` gets the size of each
+    /// piece that was read, and stops the verification by returning `false`.
     fn verify(&self, _proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Fills an empty disk engine from sorted rows by writing its SSTables directly.
 //!
-//! Every row gets one timestamp, which becomes the watermark and the horizon. Journal positions start at zero.
+//! Every row gets one timestamp, which becomes the watermark and the horizon. Journal positions
+//! start at zero.
 
 use std::ops::Bound;
 

@@ -1,7 +1,8 @@
 //! Range tombstones, which delete a whole table or index with one write.
 //!
-//! A write to [`protocol::key::range_deletion_key`] at τ deletes the versions under its prefix that are older than τ, for reads
-//! at τ and later. Only `Latest` needs the check: a later write to such a key first leaves a tombstone at τ in `History`.
+//! A write to [`protocol::key::range_deletion_key`] at τ deletes the versions under its prefix that
+//! are older than τ, for reads at τ and later. Only `Latest` needs the check: a later write to such
+//! a key first leaves a tombstone at τ in `History`.
 //!
 //! Once the horizon has reached τ, the range is *purged*: the engine drops the files that lie
 //! entirely within it, the remaining pairs are removed in steps, and the last step removes the

@@ -400,7 +400,8 @@ impl RowCache {
         self.state.read().deleted_runs.skip(key, tau)
     }
 
-    /// As [`RowCache::note_deleted`], for a descending scan that found only tombstones in `start..end`.
+    /// As [`RowCache::note_deleted`], for a descending scan that found only tombstones in
+    /// `start..end`.
     pub fn note_deleted_run(&self, start: &[u8], end: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| end.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };

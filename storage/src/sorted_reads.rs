@@ -1,7 +1,8 @@
 //! Looks up many keys of `Latest` at once, with a scan where they are close together.
 //!
-//! Applying a write needs the version before it. A point read searches every level of the engine, while the next pair of an open
-//! scan costs a fraction of that. The keys of a bulk load or a large UPDATE are neighbours, or lie in an empty range.
+//! Applying a write needs the version before it. A point read searches every level of the engine,
+//! while the next pair of an open scan costs a fraction of that. The keys of a bulk load or a large
+//! UPDATE are neighbours, or lie in an empty range.
 
 use std::ops::Bound;
 

@@ -1,6 +1,7 @@
 //! The steps of `cargo xtask check`, `test` and `ci`.
 //!
-//! The fault and client tests spend much of their time waiting for elections and timeouts, so the lints run beside them:
+//! The fault and client tests spend much of their time waiting for elections and timeouts, so the
+//! lints run beside them:
 //!
 //! ```text
 //! base tier ─ tidy ─ rustfmt ─┬─ build ──┬─┬─ faults tier ─ compat tier ──────────────────┬─
@@ -150,7 +151,8 @@ fn lints() -> Outcome {
 
 /// Third-party clients, and the comparisons with PostgreSQL.
 ///
-/// The differential `tester` is started without cargo, which would wait for the lock that the lints hold.
+/// The differential `tester` is started without cargo, which would wait for the lock that the lints
+/// hold.
 fn client_tests(server: &Path, tester: &Path) -> Outcome {
     let differential = |arguments: &[&str]| run(tester, arguments, server);
     let clients = |parts| run(&root().join("tests/run"), parts, server);

@@ -1,7 +1,7 @@
 //! `cargo xtask dist`: a tarball and a Debian package for this machine's architecture.
 //!
-//! Both hold the same tree, the tarball for `/usr/local` and the package for `/usr`. The binary generates its own
-//! completions and manual pages; `tar` and `dpkg-deb` write the archives.
+//! Both hold the same tree, the tarball for `/usr/local` and the package for `/usr`. The binary
+//! generates its own completions and manual pages; `tar` and `dpkg-deb` write the archives.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -25,7 +25,8 @@ const UNIT: &str = "lib/systemd/system/quorate.service";
 
 #[derive(Args)]
 pub struct Options {
-    /// Package this binary instead of building one with the `dist` profile. It must run on this machine.
+    /// Package this binary instead of building one with the `dist` profile. It must run on this
+    /// machine.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Output directory [default: target/dist].

@@ -1,4 +1,5 @@
-//! `cargo xtask hosts`: the manual's cluster on separate hosts, under load and faults (tests/deploy/test_hosts.py).
+//! `cargo xtask hosts`: the manual's cluster on separate hosts, under load and faults
+//! (tests/deploy/test_hosts.py).
 
 use std::path::PathBuf;
 use std::process::Command;

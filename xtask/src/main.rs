@@ -34,7 +34,8 @@ struct Arguments {
 enum Task {
     /// Check formatting, lints and project rules, without running tests.
     Check,
-    /// Run the base tier, which needs only Rust: unit, simulator, SQL, wire and smoke tests. Options choose other tiers.
+    /// Run the base tier, which needs only Rust: unit, simulator, SQL, wire and smoke tests.
+    /// Options choose other tiers.
     Test(ci::Options),
     /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
@@ -44,9 +45,11 @@ enum Task {
     Dist(dist::Options),
     /// Regenerate the SQL reference in docs/reference/sql.
     DocsSql,
-    /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences (tests/differential).
+    /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences
+    /// (tests/differential).
     DiffPostgres(Forwarded),
-    /// Run generated queries under their normal plans and their reference plans, and report the differences.
+    /// Run generated queries under their normal plans and their reference plans, and report the
+    /// differences.
     ReferencePlan(Forwarded),
     /// Simulate a cluster deterministically, under random faults (tests/simulation).
     Sim(simulate::Options),
@@ -56,7 +59,8 @@ enum Task {
     Soak(blackbox::SoakOptions),
     /// Upgrade three nodes from an earlier release under load, and roll them back.
     RollingUpgrade(rolling_upgrade::Options),
-    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, disk faults and expiry. Needs root.
+    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, disk
+    /// faults and expiry. Needs root.
     Hosts(hosts::Options),
     /// Run a benchmark (tests/bench).
     #[command(subcommand)]

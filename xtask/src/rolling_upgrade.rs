@@ -1,4 +1,5 @@
-//! `cargo xtask rolling-upgrade`: builds an earlier release from the git history, and upgrades a cluster from it.
+//! `cargo xtask rolling-upgrade`: builds an earlier release from the git history, and upgrades a
+//! cluster from it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

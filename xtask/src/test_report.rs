@@ -1,4 +1,5 @@
-//! Reads the failures from cargo-nextest's JUnit report, so that the end of a long log says why it failed.
+//! Reads the failures from cargo-nextest's JUnit report, so that the end of a long log says why it
+//! failed.
 
 use std::path::PathBuf;
 

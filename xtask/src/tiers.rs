@@ -1,7 +1,8 @@
 //! Which tier runs which test.
 //!
-//! A Rust test belongs to the tier of its target. The exception is a test in a module named `needs_setup`, which belongs
-//! to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks these tables against the tree.
+//! A Rust test belongs to the tier of its target. The exception is a test in a module named
+//! `needs_setup`, which belongs to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks these
+//! tables against the tree.
 
 use launch::workspace::cargo;
 use serde_json::Value;
@@ -19,7 +20,8 @@ pub enum Tier {
 /// The test filter for tests that need third-party programs, mounts or network namespaces.
 pub const NEEDS_SETUP: &str = "needs_setup::";
 
-/// The integration tests that start real nodes. Those of other packages, and all unit tests, are in [`Tier::Base`].
+/// The integration tests that start real nodes. Those of other packages, and all unit tests, are in
+/// [`Tier::Base`].
 pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("tests", "formats", Tier::Base),
     ("tests", "smoke", Tier::Base),

@@ -173,8 +173,8 @@ pub struct BenchOptions {
     #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Workload")]
     pub rounds: u32,
 
-    /// Verify after the run. bank: the ledger has every acknowledged transfer and no failed one, and
-    /// matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
+    /// Verify after the run. bank: the ledger has every acknowledged transfer and no failed one,
+    /// and matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
     /// 3.3.2.12, also before the run. counter and multi-region always verify their sums
     #[arg(long, visible_alias = "check", help_heading = "Report")]
     pub verify: bool,

@@ -144,7 +144,8 @@ impl Tpcc {
         Ok(Self { warehouses: self.warehouses, items, customers })
     }
 
-    /// The next transaction of a client. A client belongs to one warehouse and, for Stock-Level, to one district.
+    /// The next transaction of a client. A client belongs to one warehouse and, for Stock-Level, to
+    /// one district.
     pub(crate) fn plan(self, random: &mut StdRng, client: usize) -> Transaction {
         let client = i32::try_from(client).expect("there are at most some thousand clients");
         let warehouse = client % self.warehouses + 1;

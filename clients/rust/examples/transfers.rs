@@ -1,7 +1,8 @@
 //! Bank transfers that are each applied exactly once: `seq 100 | transfers URL`.
 //!
-//! Needs `account (id int PRIMARY KEY, balance bigint)` with ids 0 to 99, and
-//! `ledger (transfer int, source int, target int, amount int)`. Reads transfer numbers, and prints each when it has committed.
+//! Needs `account (id int PRIMARY KEY, balance bigint)` with ids 0 to 99, and `ledger (transfer
+//! int, source int, target int, amount int)`. Reads transfer numbers, and prints each when it has
+//! committed.
 
 use quorate_client::{Error, Pool};
 use tokio::sync::mpsc;

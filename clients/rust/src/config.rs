@@ -13,7 +13,8 @@ use crate::tls::TlsOptions;
 
 /// The options of a [`Pool`](crate::Pool). Parse a `postgresql://` URL, then set fields.
 ///
-/// The URL takes tokio-postgres's parameters, and libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+/// The URL takes tokio-postgres's parameters, and libpq's `sslmode`, `sslrootcert`, `sslcert` and
+/// `sslkey`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -37,8 +38,8 @@ pub struct Config {
     pub probe_interval: Duration,
     /// A node that leaves a probe unanswered for this long loses its connections. Default: 2 s.
     pub silence_timeout: Duration,
-    /// The isolation level of [`Pool::transaction`](crate::Pool::transaction) and [`Pool::read`](crate::Pool::read). By
-    /// default the session's.
+    /// The isolation level of [`Pool::transaction`](crate::Pool::transaction) and
+    /// [`Pool::read`](crate::Pool::read). By default the session's.
     pub isolation: Option<IsolationLevel>,
     /// Whether [`Pool::query`](crate::Pool::query), `execute` and `simple_query` send statements
     /// that are certainly read-only to a reader. A standby may not have the latest commits, not

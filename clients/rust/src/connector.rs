@@ -64,7 +64,8 @@ impl Connector {
         self.postgres.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
 
-    /// The connection lasts until `closed` resolves or the task is aborted. Its running statements then fail.
+    /// The connection lasts until `closed` resolves or the task is aborted. Its running statements
+    /// then fail.
     pub(crate) async fn open(
         &self,
         closed: impl Future<Output = ()> + Send + 'static,

@@ -23,8 +23,8 @@ pub enum Error {
         /// The last failure.
         source: tokio_postgres::Error,
     },
-    /// The answer to COMMIT was lost, and no node could tell the outcome in time. Do not run the transaction again before
-    /// [`Pool::committed`](crate::Pool::committed) has returned `false`.
+    /// The answer to COMMIT was lost, and no node could tell the outcome in time. Do not run the
+    /// transaction again before [`Pool::committed`](crate::Pool::committed) has returned `false`.
     #[error("the outcome of transaction {transaction_id} is unknown: {reason}")]
     OutcomeUnknown {
         /// The argument for `pg_xact_status`.

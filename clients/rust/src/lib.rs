@@ -1,9 +1,10 @@
 //! A failover-aware connection pool for Quorate, built on tokio-postgres and deadpool-postgres.
 //!
-//! A [`Pool`] discovers the nodes of a global database from any of them, sends writes to the nearest nodes of the primary
-//! and reads to the nearest readers, and closes its connections to a node that stops answering.
-//! [`Pool::transaction`] applies a transaction exactly once, through conflicts, lost connections and switchovers.
-//! With [`Config::split_reads`], [`Pool::query`] chooses between writers and readers by parsing the SQL.
+//! A [`Pool`] discovers the nodes of a global database from any of them, sends writes to the
+//! nearest nodes of the primary and reads to the nearest readers, and closes its connections to a
+//! node that stops answering. [`Pool::transaction`] applies a transaction exactly once, through
+//! conflicts, lost connections and switchovers. With [`Config::split_reads`], [`Pool::query`]
+//! chooses between writers and readers by parsing the SQL.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), quorate_client::Error> {

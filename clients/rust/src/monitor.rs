@@ -1,8 +1,9 @@
 //! Probes every known address on a connection of its own.
 //!
-//! A slow statement does not delay that connection, so a missing answer means that the node or the network has stopped.
-//! Only then are the node's pooled connections closed. A node that refuses connections or answers with an error is merely
-//! not chosen: it may be draining, and its open transactions can finish.
+//! A slow statement does not delay that connection, so a missing answer means that the node or the
+//! network has stopped. Only then are the node's pooled connections closed. A node that refuses
+//! connections or answers with an error is merely not chosen: it may be draining, and its open
+//! transactions can finish.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -16,11 +16,12 @@ use crate::error::{Error, describe};
 use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
 
-/// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when dropped. A transaction
-/// that it leaves open is rolled back before the connection is used again.
+/// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when
+/// dropped. A transaction that it leaves open is rolled back before the connection is used again.
 pub type Connection = deadpool_postgres::Client;
 
-/// Connections to all nodes of a global database. Clones share them, and the last one to be dropped closes them.
+/// Connections to all nodes of a global database. Clones share them, and the last one to be dropped
+/// closes them.
 #[derive(Clone)]
 pub struct Pool {
     cluster: Arc<Cluster>,
@@ -67,7 +68,8 @@ impl Pool {
         Ok(self.borrowed.record(connection))
     }
 
-    /// A connection to a near reader or standby, or to a writer if none is near. Its statements are not retried.
+    /// A connection to a near reader or standby, or to a writer if none is near. Its statements are
+    /// not retried.
     pub async fn reader(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Read, self.config().timeout).await?;
         Ok(self.borrowed.record(connection))

@@ -1,7 +1,8 @@
 //! Chooses addresses from the results of probes. A state machine without I/O.
 //!
-//! An address is usable if its last probe succeeded, and its node is ready and in the highest epoch ever seen. Writes go to
-//! the nearest usable addresses of the primary. Reads go to the nearest usable addresses, preferably read-only ones.
+//! An address is usable if its last probe succeeded, and its node is ready and in the highest epoch
+//! ever seen. Writes go to the nearest usable addresses of the primary. Reads go to the nearest
+//! usable addresses, preferably read-only ones.
 
 mod members;
 
@@ -135,7 +136,8 @@ impl Routing {
         })
     }
 
-    /// Waits for the discovered addresses too, because the seeds may all belong to a former primary.
+    /// Waits for the discovered addresses too, because the seeds may all belong to a former
+    /// primary.
     pub(crate) fn startup(&self) -> Startup {
         let any = |wanted: fn(&Target) -> bool| self.targets.values().any(wanted);
         if any(|target| target.is_seed && matches!(target.health, Health::Foreign(_))) {
@@ -156,7 +158,8 @@ impl Routing {
         if access == Access::Write {
             let is_switching = usable.iter().any(|one| one.report.role == Role::Switching);
             usable.retain(|one| one.report.role == Role::Primary && !one.report.is_read_only);
-            // Two standbys that were promoted independently can share an epoch. Writes to either may be lost.
+            // Two standbys that were promoted independently can share an epoch. Writes to either
+            // may be lost.
             let clusters: BTreeSet<_> = usable.iter().map(|one| &one.report.cluster_id).collect();
             if is_switching || clusters.len() > 1 {
                 return Vec::new();

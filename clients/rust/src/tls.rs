@@ -1,7 +1,7 @@
 //! libpq's TLS parameters as a rustls configuration.
 //!
-//! With `sslrootcert`, the server's certificate and host name are verified in every mode. Without it, `prefer` and
-//! `require` encrypt but accept any certificate, as libpq does.
+//! With `sslrootcert`, the server's certificate and host name are verified in every mode. Without
+//! it, `prefer` and `require` encrypt but accept any certificate, as libpq does.
 
 use std::fmt::Display;
 use std::sync::Arc;

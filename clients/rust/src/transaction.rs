@@ -1,12 +1,13 @@
 //! Runs a transaction until it has been applied exactly once.
 //!
-//! A transaction that fails before COMMIT was sent has not committed, and can run again. So the last statement before
-//! COMMIT fetches the transaction's id. If COMMIT then gets no definite answer, `pg_xact_status` on any node of the primary
-//! gives a final one.
+//! A transaction that fails before COMMIT was sent has not committed, and can run again. So the
+//! last statement before COMMIT fetches the transaction's id. If COMMIT then gets no definite
+//! answer, `pg_xact_status` on any node of the primary gives a final one.
 //!
-//! Example: the network drops the COMMIT, and the node does not notice that the client is gone. The status stays
-//! `in progress` until the idle timeout that was set with the id ends the session. Then it is `aborted`, and the body runs
-//! again. Had the COMMIT arrived, the status would be `committed`, and the body's first result would be returned.
+//! Example: the network drops the COMMIT, and the node does not notice that the client is gone. The
+//! status stays `in progress` until the idle timeout that was set with the id ends the session.
+//! Then it is `aborted`, and the body runs again. Had the COMMIT arrived, the status would be
+//! `committed`, and the body's first result would be returned.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -140,11 +141,11 @@ impl From<tokio_postgres::Error> for Failure {
 impl Pool {
     /// Runs `body` in a transaction on the primary, and commits it exactly once.
     ///
-    /// **The body may run several times**, after a conflict, a node failure or a switchover, so it must have no effects
-    /// outside the database. The result is that of the run that committed.
+    /// **The body may run several times**, after a conflict, a node failure or a switchover, so it
+    /// must have no effects outside the database. The result is that of the run that committed.
     ///
-    /// After any error but [`Error::OutcomeUnknown`], nothing was committed. Dropping the future rolls the transaction back,
-    /// unless COMMIT was already sent.
+    /// After any error but [`Error::OutcomeUnknown`], nothing was committed. Dropping the future
+    /// rolls the transaction back, unless COMMIT was already sent.
     pub async fn transaction<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -152,8 +153,8 @@ impl Pool {
         self.run(Access::Write, body).await
     }
 
-    /// Runs `body` in a read-only transaction on a [reader](Pool::reader), with the same retries. A standby may not have
-    /// the latest commits yet.
+    /// Runs `body` in a read-only transaction on a [reader](Pool::reader), with the same retries. A
+    /// standby may not have the latest commits yet.
     pub async fn read<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -161,8 +162,8 @@ impl Pool {
         self.run(Access::Read, body).await
     }
 
-    /// Whether the transaction with this `pg_current_xact_id()` committed. Either answer is final. Without one within the
-    /// timeout, fails with [`Error::OutcomeUnknown`].
+    /// Whether the transaction with this `pg_current_xact_id()` committed. Either answer is final.
+    /// Without one within the timeout, fails with [`Error::OutcomeUnknown`].
     pub async fn committed(&self, transaction_id: u64) -> Result<bool, Error> {
         let mut reason = None;
         let resolve = async {

@@ -1,7 +1,8 @@
-//! Reads a script as it was saved: with LF, CRLF or CR line ends, with a byte order mark, and in any client encoding.
+//! Reads a script as it was saved: with LF, CRLF or CR line ends, with a byte order mark, and in
+//! any client encoding.
 //!
-//! The connection always uses UTF-8. The script's encoding comes from its byte order mark, from `PGCLIENTENCODING`, or from a
-//! `SET client_encoding` or `\encoding` in it.
+//! The connection always uses UTF-8. The script's encoding comes from its byte order mark, from
+//! `PGCLIENTENCODING`, or from a `SET client_encoding` or `\encoding` in it.
 
 use std::io;
 use std::path::Path;

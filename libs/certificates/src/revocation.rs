@@ -1,8 +1,9 @@
-//! Revoked client and node certificates: `ca.crl`, an X.509 certificate revocation list beside `ca.crt`.
+//! Revoked client and node certificates: `ca.crl`, an X.509 certificate revocation list beside
+//! `ca.crt`.
 //!
-//! A node trusts the file as it trusts `ca.crt`, and matches entries by issuer name and serial number. rustls's own CRL
-//! check does not fit: during a CA rotation two CAs have the same name, and it would reject every client of the one that
-//! did not sign the list.
+//! A node trusts the file as it trusts `ca.crt`, and matches entries by issuer name and serial
+//! number. rustls's own CRL check does not fit: during a CA rotation two CAs have the same name,
+//! and it would reject every client of the one that did not sign the list.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -111,7 +112,8 @@ fn id_in(file: &Path, kind: Kind) -> Result<CertificateId, Exit> {
     }
 }
 
-/// Adds a certificate to the list of the CA in `directory`, and to the copy in each node's folder there.
+/// Adds a certificate to the list of the CA in `directory`, and to the copy in each node's folder
+/// there.
 pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), Exit> {
     let (authority, issued) = (Authority::read(directory)?, files::all(directory)?);
     let id = id_in(certificate, wanted)?;

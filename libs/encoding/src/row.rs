@@ -8,7 +8,8 @@
 //! two offset reads, regardless of the other columns. A row may have fewer columns than its table:
 //! columns added later take their default.
 //!
-//! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not know the stamp ignore it.
+//! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not
+//! know the stamp ignore it.
 
 use std::ops::Range;
 

@@ -44,7 +44,8 @@ fn fixed_length(kind: Kind) -> Option<usize> {
     }
 }
 
-/// Whether the decoders accept the datum's nesting depth. A value for which this is false must not be stored.
+/// Whether the decoders accept the datum's nesting depth. A value for which this is false must not
+/// be stored.
 pub fn is_decodable(datum: &Datum) -> bool {
     datum.nests_within(MAX_NESTING)
 }

@@ -1,7 +1,7 @@
 //! Ties the threads that work for a statement to its memory charge and its interrupts.
 //!
-//! The charge is what those threads allocated minus what they freed. Memory that outlives the statement on purpose
-//! (caches, committed writes) is taken off with [`release`] or [`uncharged`].
+//! The charge is what those threads allocated minus what they freed. Memory that outlives the
+//! statement on purpose (caches, committed writes) is taken off with [`release`] or [`uncharged`].
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;

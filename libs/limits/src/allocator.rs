@@ -1,7 +1,7 @@
 //! Counts live heap bytes, per thread and per process.
 //!
-//! An allocation updates a thread-local counter only. The shared total is updated when that counter has moved by
-//! [`BATCH_BYTES`], and when the thread exits.
+//! An allocation updates a thread-local counter only. The shared total is updated when that counter
+//! has moved by [`BATCH_BYTES`], and when the thread exits.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -92,8 +92,8 @@ impl Drop for Mapped {
 /// Wraps an allocator and counts what it hands out. It never refuses a request.
 pub struct CountingAllocator<A>(pub A);
 
-// SAFETY: every method passes its arguments to the inner allocator and returns its result unchanged. Counting neither
-// unwinds nor uses the global allocator.
+// SAFETY: every method passes its arguments to the inner allocator and returns its result
+// unchanged. Counting neither unwinds nor uses the global allocator.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
     #[inline]

@@ -6,7 +6,8 @@
 //! | above the budget | statements that hold more than 16 MiB fail |
 //! | above 9/8 of the budget | statements that hold more than 256 KiB fail |
 //!
-//! Smaller statements always run, so that an operator can still find and end the sessions that hold the memory.
+//! Smaller statements always run, so that an operator can still find and end the sessions that hold
+//! the memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -36,7 +36,8 @@ pub enum Exceeded {
 }
 
 thread_local! {
-    /// The lowest address that checked recursion may reach. Stacks grow downwards on all supported targets.
+    /// The lowest address that checked recursion may reach. Stacks grow downwards on all supported
+    /// targets.
     static STACK_FLOOR: Cell<usize> = const { Cell::new(DISARMED) };
     /// When the slow path last ran.
     static CHECKED_TICK: Cell<u64> = const { Cell::new(ticker::NEVER) };
@@ -52,7 +53,8 @@ pub(crate) fn request_slow_path() {
     CHECKED_TICK.set(ticker::NEVER);
 }
 
-/// Unwinds to the nearest [`catch`] if the statement is too deep, too large, cancelled or timed out.
+/// Unwinds to the nearest [`catch`] if the statement is too deep, too large, cancelled or timed
+/// out.
 // Not inlined in debug builds: this crate is always optimized, but a copy inlined into an
 // unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
@@ -63,7 +65,8 @@ pub fn check() {
     }
 }
 
-/// As [`check`], and also unwinds if `bytes` more would exceed a memory budget. It allocates nothing.
+/// As [`check`], and also unwinds if `bytes` more would exceed a memory budget. It allocates
+/// nothing.
 #[inline]
 pub fn reserve(bytes: usize) {
     if bytes >= RESERVE_THRESHOLD_BYTES { slow_path(bytes) } else { check() }
@@ -121,7 +124,8 @@ fn on_new_stack<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Runs `work` and returns a failed check within it as an error. Panics pass through. Calls may nest.
+/// Runs `work` and returns a failed check within it as an error. Panics pass through. Calls may
+/// nest.
 pub fn catch<T, E: From<Exceeded>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     let armed = || {
         let mut _armed = None;

@@ -1,8 +1,9 @@
 //! Stack, memory and time limits of a running statement.
 //!
-//! [`check`] is PostgreSQL's `CHECK_FOR_INTERRUPTS` and `check_stack_depth` in one call, and it enforces the memory
-//! budgets too. It takes no context and returns nothing, so a comparator, a tree walk or a `Clone` can call it. When a
-//! limit is exceeded it unwinds to the nearest [`catch`], which returns an ordinary error.
+//! [`check`] is PostgreSQL's `CHECK_FOR_INTERRUPTS` and `check_stack_depth` in one call, and it
+//! enforces the memory budgets too. It takes no context and returns nothing, so a comparator, a
+//! tree walk or a `Clone` can call it. When a limit is exceeded it unwinds to the nearest
+//! [`catch`], which returns an ordinary error.
 //!
 //! ```text
 //! Account::enter    allocations on this thread are charged to a session's statement
@@ -12,9 +13,12 @@
 //!
 //! Rules:
 //! - Call [`check`] in every recursive function, and in every loop whose cost the input controls.
-//! - Call [`reserve`] before a single allocation that can be much larger than its inputs. An allocator cannot unwind.
-//! - A loop that builds a tree must bound its height, for example with [`check_depth`]. `Drop` cannot check.
-//! - Code that must clean up after an error wraps the failing call in [`catch`], or cleans up in `Drop`.
+//! - Call [`reserve`] before a single allocation that can be much larger than its inputs. An
+//!   allocator cannot unwind.
+//! - A loop that builds a tree must bound its height, for example with [`check_depth`]. `Drop`
+//!   cannot check.
+//! - Code that must clean up after an error wraps the failing call in [`catch`], or cleans up in
+//!   `Drop`.
 //!
 //! Outside of [`catch`] nothing unwinds. Commit, replication and storage code contains no checks.
 

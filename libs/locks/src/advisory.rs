@@ -1,7 +1,8 @@
 //! A re-entrant lock with session and transaction scope, as PostgreSQL's advisory locks have.
 //!
-//! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`] itself. In a cluster the
-//! lock is a stored row, and nodes of every release expect that only a waiter turns its own entry into a holder.
+//! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
+//! itself. In a cluster the lock is a stored row, and nodes of every release expect that only a
+//! waiter turns its own entry into a holder.
 //!
 //! The types here are that row's format, so fields and variants must keep their order.
 
@@ -177,7 +178,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         self.0.dequeue(owner);
     }
 
-    /// Undoes one acquisition. Returns `false` if the owner does not hold the lock in this mode and scope.
+    /// Undoes one acquisition. Returns `false` if the owner does not hold the lock in this mode and
+    /// scope.
     pub fn release(&mut self, owner: O, mode: Mode, scope: Scope) -> bool {
         let count = self.counts_of(owner, mode).map(|counts| counts.in_scope(scope));
         let Some(count) = count.filter(|count| **count > 0) else { return false };
@@ -207,7 +209,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         std::mem::take(&mut self.0.holders).into_vec()
     }
 
-    /// Installs holders that were granted elsewhere. Returns `false` if the lock has any holder already.
+    /// Installs holders that were granted elsewhere. Returns `false` if the lock has any holder
+    /// already.
     pub fn adopt(&mut self, holders: &[Holder<O>]) -> bool {
         let is_free = self.0.holders.is_empty();
         if is_free {

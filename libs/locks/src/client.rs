@@ -1,6 +1,8 @@
-//! The sessions' side of locking: the nodes at which each session has locks, and the renewal of their leases.
+//! The sessions' side of locking: the nodes at which each session has locks, and the renewal of
+//! their leases.
 //!
-//! Leases are renewed by the process that runs the session, so they end when that process dies or hangs.
+//! Leases are renewed by the process that runs the session, so they end when that process dies or
+//! hangs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -27,7 +27,8 @@ pub enum Verdict {
 
 type Waits<'a> = BTreeMap<i32, (&'a Entry, &'a Waiting)>;
 
-/// `now` is on the scale of [`Waiting::since`]. `other_blockers` returns the holders of the advisory lock that a process waits for.
+/// `now` is on the scale of [`Waiting::since`]. `other_blockers` returns the holders of the
+/// advisory lock that a process waits for.
 pub fn check(
     process_id: i32,
     entries: &[Entry],
@@ -91,7 +92,8 @@ fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i
     queued.last().map(|(waiter, _)| *waiter)
 }
 
-/// The shortest cycle of waits through `start`, in the order in which its members wait for each other.
+/// The shortest cycle of waits through `start`, in the order in which its members wait for each
+/// other.
 pub fn shortest_cycle<O: Copy + Ord, B: IntoIterator<Item = O>>(
     start: O,
     blockers: impl Fn(O) -> B,
@@ -99,7 +101,8 @@ pub fn shortest_cycle<O: Copy + Ord, B: IntoIterator<Item = O>>(
     shortest_path(start, start, blockers)
 }
 
-/// The shortest chain of waits from `from` to `to`. It begins with `from`, and ends with the owner that waits for `to`.
+/// The shortest chain of waits from `from` to `to`. It begins with `from`, and ends with the owner
+/// that waits for `to`.
 pub(crate) fn shortest_path<O: Copy + Ord, B: IntoIterator<Item = O>>(
     from: O,
     to: O,

@@ -1,6 +1,7 @@
 //! Leases and their expiry.
 //!
-//! The caller supplies the time, in any ordered unit: ticks for a [`crate::LockTable`], and cluster time for stored leases.
+//! The caller supplies the time, in any ordered unit: ticks for a [`crate::LockTable`], and cluster
+//! time for stored leases.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -20,8 +21,8 @@ impl<T: Copy + Ord, V> Lease<T, V> {
     }
 }
 
-/// At most one lease for each owner. An expired lease stays until it is removed, so that the caller can first release or
-/// fence what the lease covered.
+/// At most one lease for each owner. An expired lease stays until it is removed, so that the caller
+/// can first release or fence what the lease covered.
 #[derive(Clone, Debug)]
 pub struct Leases<O, T, V>(HashMap<O, Lease<T, V>>);
 

@@ -1,4 +1,5 @@
-//! Lock queues, leases and deadlock detection for all of Quorate's locks, and the service for row and table locks.
+//! Lock queues, leases and deadlock detection for all of Quorate's locks, and the service for row
+//! and table locks.
 //!
 //! | part | job | used by |
 //! | --- | --- | --- |
@@ -6,8 +7,8 @@
 //! | [`lease`] | leases by owner, and their expiry | [`LockTable`]; the stored leases of advisory locks and of DDL |
 //! | [`deadlock`] | the search for a cycle of waits | row, table and advisory locks; hot-key queues |
 //!
-//! These parts and [`LockTable`] do no I/O and read no clock. The query processor stores advisory locks and DDL leases
-//! in system rows. Row and table locks are served from memory:
+//! These parts and [`LockTable`] do no I/O and read no clock. The query processor stores advisory
+//! locks and DDL leases in system rows. Row and table locks are served from memory:
 //!
 //! ```text
 //!  session ── Handle ──▶ Router ──┬─ row lock ──────────▶ Server of the node that leads the key's shard
@@ -16,8 +17,9 @@
 //!        (renews leases)
 //! ```
 //!
-//! Row and table locks are leased. They decide who waits, never who commits: every transaction is still validated at
-//! COMMIT, so a lost lock costs at most a serialization failure. See `docs/using/locking.md`.
+//! Row and table locks are leased. They decide who waits, never who commits: every transaction is
+//! still validated at COMMIT, so a lost lock costs at most a serialization failure. See
+//! `docs/using/locking.md`.
 //!
 //! In a planned leader transfer, the shard's row locks and their queues move to the successor.
 

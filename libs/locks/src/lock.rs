@@ -1,7 +1,8 @@
 //! The holders and the wait queue of one lock, and the rule for granting it.
 //!
-//! A request waits for the conflicting holders. As in PostgreSQL, a request in a table mode also waits for the conflicting
-//! waiters that came first, unless its owner already holds the lock in some mode. A request in a row mode ignores waiters.
+//! A request waits for the conflicting holders. As in PostgreSQL, a request in a table mode also
+//! waits for the conflicting waiters that came first, unless its owner already holds the lock in
+//! some mode. A request in a row mode ignores waiters.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -17,7 +18,8 @@ pub trait Claimant {
     fn mode(&self) -> Mode;
 }
 
-/// An owner may hold a lock in several modes, but waits for it at most once. Advisory locks are stored in this form.
+/// An owner may hold a lock in several modes, but waits for it at most once. Advisory locks are
+/// stored in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
     pub holders: SmallVec<[H; 1]>,

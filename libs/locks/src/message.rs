@@ -1,4 +1,5 @@
-//! Requests to a lock table, and its responses. Nodes exchange them, so they change only by appended variants.
+//! Requests to a lock table, and its responses. Nodes exchange them, so they change only by
+//! appended variants.
 
 use std::ops::Range;
 
@@ -114,7 +115,8 @@ pub enum Response {
     Grant(Grant),
     Done,
     Entries(Vec<Entry>),
-    /// Nothing was done, because the locks of a key were handed to the next leader. Sent only after an `Import`.
+    /// Nothing was done, because the locks of a key were handed to the next leader. Sent only after
+    /// an `Import`.
     Moved,
 }
 

@@ -1,7 +1,7 @@
 //! Sends lock requests to the nodes whose tables hold the keys.
 //!
-//! Every statement takes weak table locks, so those stay on its own node. Strong ones visit all nodes in the order of
-//! their ids, and leave out the nodes that do not answer.
+//! Every statement takes weak table locks, so those stay on its own node. Strong ones visit all
+//! nodes in the order of their ids, and leave out the nodes that do not answer.
 
 mod handover;
 #[cfg(test)]
@@ -25,7 +25,8 @@ pub use self::handover::{CopiedLocks, Departing};
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
 
-/// A request for the locks of a shard that is between leaders is retried at this interval, up to [`LEADER_POLLS`] times.
+/// A request for the locks of a shard that is between leaders is retried at this interval, up to
+/// [`LEADER_POLLS`] times.
 const LEADER_POLL: Duration = Duration::from_millis(10);
 const LEADER_POLLS: u32 = 100;
 

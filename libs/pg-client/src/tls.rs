@@ -47,7 +47,8 @@ pub async fn request(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::
     Ok(stream.read_u8().await? == b'S')
 }
 
-/// Runs the handshake of TLS 1.2 or 1.3. `ca_file` is a PEM file, needed unless nothing is verified.
+/// Runs the handshake of TLS 1.2 or 1.3. `ca_file` is a PEM file, needed unless nothing is
+/// verified.
 pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     host: &str,

@@ -40,8 +40,8 @@ pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
     prefix
 }
 
-/// Writing a value to this key deletes the rows of earlier commits whose keys start with `rows`, the prefix of a table or an
-/// index. Since cluster version 2.
+/// Writing a value to this key deletes the rows of earlier commits whose keys start with `rows`,
+/// the prefix of a table or an index. Since cluster version 2.
 pub fn range_deletion_key(rows: &[u8]) -> Vec<u8> {
     [&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX)[..], rows].concat()
 }
@@ -109,9 +109,10 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// Maps keys to shards. The key space is cut into stripes of adjacent keys, and each stripe is
 /// hashed to a shard.
 ///
-/// A stripe is all keys of one index that differ only in their last 12 bits, such as 4,096 consecutive integers. In tables
-/// below [`FIRST_SPREAD_TABLE`] it is all keys that share the first [`STRIPE_BITS`] bits after the prefix, which puts
-/// composite keys and strings with a common prefix into one stripe.
+/// A stripe is all keys of one index that differ only in their last 12 bits, such as 4,096
+/// consecutive integers. In tables below [`FIRST_SPREAD_TABLE`] it is all keys that share the first
+/// [`STRIPE_BITS`] bits after the prefix, which puts composite keys and strings with a common
+/// prefix into one stripe.
 ///
 /// Each home region has one more shard, numbered after these. It owns exactly the keys of that
 /// region's tables.

@@ -150,7 +150,8 @@ pub struct Changed {
 /// Keys compared per request when the rows are remote.
 const COMPARED_KEYS: Threshold = Threshold::new(128, 1..=8);
 
-/// [`ReadStorage::changed_keys`] for storage that can only return values. It misses a change that was undone.
+/// [`ReadStorage::changed_keys`] for storage that can only return values. It misses a change that
+/// was undone.
 pub fn compare_values<S: ReadStorage + ?Sized>(
     storage: &S,
     keys: &[Bytes],
@@ -224,7 +225,8 @@ pub trait ReadStorage: Send + Sync {
         compare_values(self, keys, before, after)
     }
 
-    /// Whether reads of user rows are requests to another process or node, and so are worth batching.
+    /// Whether reads of user rows are requests to another process or node, and so are worth
+    /// batching.
     fn is_remote(&self) -> bool {
         false
     }

@@ -84,7 +84,8 @@ pub struct Gap {
     pub range: RangeCheck,
 }
 
-/// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every shard checks its own copy.
+/// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every
+/// shard checks its own copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
     /// The transaction writes rows of the table. Conflicts with any change of the definition since

@@ -1,10 +1,12 @@
 //! The cluster version: which stored formats and messages every node of a cluster understands.
 //!
-//! A binary supports the versions from [`ClusterVersion::OLDEST`] to [`ClusterVersion::LATEST`]. The cluster's *active*
-//! version rises only after every node runs a binary that supports the new one, and it never falls.
+//! A binary supports the versions from [`ClusterVersion::OLDEST`] to [`ClusterVersion::LATEST`].
+//! The cluster's *active* version rises only after every node runs a binary that supports the new
+//! one, and it never falls.
 //!
 //! - Code that writes or sends a new format asks [`ActiveVersion::allows`] first.
-//! - Code that reads or receives never asks: nodes learn of a new version at slightly different times.
+//! - Code that reads or receives never asks: nodes learn of a new version at slightly different
+//!   times.
 
 use std::fmt;
 use std::sync::Arc;

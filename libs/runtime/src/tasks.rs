@@ -1,8 +1,8 @@
 //! Spawns boxed tokio tasks, to reduce code size.
 //!
-//! tokio compiles its task code, some 25 KB without optimization, once for each type of future or closure. Through these
-//! functions it is compiled once for each type of result, at the cost of an allocation per task. Tasks that start for every
-//! request use tokio directly.
+//! tokio compiles its task code, some 25 KB without optimization, once for each type of future or
+//! closure. Through these functions it is compiled once for each type of result, at the cost of an
+//! allocation per task. Tasks that start for every request use tokio directly.
 
 use std::pin::Pin;
 

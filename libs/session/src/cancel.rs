@@ -234,7 +234,8 @@ impl CancelRegistry {
         }
     }
 
-    /// Records in every session that the cluster has stopped being the primary, and returns their process ids.
+    /// Records in every session that the cluster has stopped being the primary, and returns their
+    /// process ids.
     pub fn note_demotion(&self) -> Vec<i32> {
         let mut process_ids = Vec::new();
         for session in &self.sessions {

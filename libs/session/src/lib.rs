@@ -82,8 +82,8 @@ pub struct DatabaseAccess {
 
 /// Looks up roles and databases for authentication.
 pub trait Directory: Send + Sync {
-    /// Waits a bounded time until look-ups reflect every change acknowledged so far, on any node. `false` if that could
-    /// not be confirmed; look-ups then answer from what this node knows.
+    /// Waits a bounded time until look-ups reflect every change acknowledged so far, on any node.
+    /// `false` if that could not be confirmed; look-ups then answer from what this node knows.
     fn catch_up(&self) -> BoxFuture<bool> {
         Box::pin(std::future::ready(true))
     }

@@ -1,9 +1,11 @@
-//! The topology document: one node's view of a global database, which is a primary cluster and its standbys.
+//! The topology document: one node's view of a global database, which is a primary cluster and its
+//! standbys.
 //!
-//! Every node serves it at [`PATH`] without authentication. Fields are only ever added. A cluster without standbys is a
-//! global database of one cluster.
+//! Every node serves it at [`PATH`] without authentication. Fields are only ever added. A cluster
+//! without standbys is a global database of one cluster.
 //!
-//! Views can be stale, so a client that looks for the writer asks several nodes and follows the highest epoch.
+//! Views can be stale, so a client that looks for the writer asks several nodes and follows the
+//! highest epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +37,8 @@ pub struct Topology {
 pub struct Cluster {
     pub id: String,
     pub role: ClusterRole,
-    /// How far a standby is behind the primary. `None` for the primary, and for a standby that is being seeded.
+    /// How far a standby is behind the primary. `None` for the primary, and for a standby that is
+    /// being seeded.
     pub lag_seconds: Option<f64>,
     /// Whether the cluster was in contact in the last few seconds. Always true for the answering
     /// node's own.
@@ -55,8 +58,8 @@ pub enum ClusterRole {
     Standby,
     /// A standby that is still copying rows, and serves no SQL.
     Seeding,
-    /// A former primary that has seen a higher epoch. It accepts no writes, and may hold commits that the primary lacks.
-    /// A standby that was removed also has this role.
+    /// A former primary that has seen a higher epoch. It accepts no writes, and may hold commits
+    /// that the primary lacks. A standby that was removed also has this role.
     Fenced,
 }
 

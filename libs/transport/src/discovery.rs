@@ -1,4 +1,5 @@
-//! Finds out whether the node at an address belongs to a cluster, so that a new cluster is not created beside an old one.
+//! Finds out whether the node at an address belongs to a cluster, so that a new cluster is not
+//! created beside an old one.
 //!
 //! A node that is waiting to join rejects every handshake with [`RejectCode::NoCluster`], so any
 //! other reply comes from a member. While the node is about to create a cluster, it appends its

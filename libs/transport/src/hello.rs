@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A node that has not joined a cluster yet sends zero as `cluster` and `to`, and can reach only
-//! `ServiceId::Join`. A node of another cluster sends all ones as `cluster` and zero as `to`, and can
-//! reach only `ServiceId::OtherClusters`.
+//! `ServiceId::Join`. A node of another cluster sends all ones as `cluster` and zero as `to`, and
+//! can reach only `ServiceId::OtherClusters`.
 //!
 //! The layout never changes, and a node ignores fields that a later version appends. The acceptor
 //! chooses the newest version that both sides support, so adjacent releases can communicate.

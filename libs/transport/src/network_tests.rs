@@ -285,7 +285,8 @@ async fn protocol_violation_closes_only_offending_connection() {
         stream.write_all(bytes).await.expect("sent");
         is_cut_off(stream).await;
     }
-    // After a proper hello: an oversized frame, an unknown kind, data far beyond a window, half-open silence.
+    // After a proper hello: an oversized frame, an unknown kind, data far beyond a window,
+    // half-open silence.
     let mut beyond = bytes::BytesMut::new();
     Frame::Open { id: 1, service: ECHO.number(), body: Bytes::from_static(b"unread") }
         .encode(&mut beyond);

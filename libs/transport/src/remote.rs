@@ -1,4 +1,5 @@
-//! Connections to nodes of other clusters that share this one's CA. They reach only the service `ServiceId::OtherClusters`.
+//! Connections to nodes of other clusters that share this one's CA. They reach only the service
+//! `ServiceId::OtherClusters`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -76,7 +76,8 @@ pub fn type_by_name(name: &str) -> Option<&'static TypeInfo> {
     TYPE_INFO.iter().find(|info| info.name == name)
 }
 
-/// By `pg_type` name or SQL's spelling: `integer`, `double precision`, `timestamp with time zone`, `int[]`.
+/// By `pg_type` name or SQL's spelling: `integer`, `double precision`, `timestamp with time zone`,
+/// `int[]`.
 pub fn type_by_sql_name(name: &str) -> Option<Oid> {
     let name = name.trim();
     if let Some(element) = name.strip_suffix("[]") {

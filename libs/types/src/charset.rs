@@ -1,7 +1,9 @@
-//! Client encodings: conversion between UTF-8, in which all text is stored, and PostgreSQL's other character sets.
+//! Client encodings: conversion between UTF-8, in which all text is stored, and PostgreSQL's other
+//! character sets.
 //!
-//! The mappings are those of `encoding_rs`, which follows the WHATWG standard. That standard treats LATIN1 and LATIN5 as Windows
-//! code pages and fills the holes of the code pages with control characters. Both are undone here.
+//! The mappings are those of `encoding_rs`, which follows the WHATWG standard. That standard treats
+//! LATIN1 and LATIN5 as Windows code pages and fills the holes of the code pages with control
+//! characters. Both are undone here.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -152,7 +154,8 @@ impl Charset {
         TABLES[usize::from(self.0)].get_or_init(|| std::array::from_fn(character))
     }
 
-    /// Converts to UTF-8. Malformed input and zero bytes fail with 22021, unassigned bytes with 22P05.
+    /// Converts to UTF-8. Malformed input and zero bytes fail with 22021, unassigned bytes with
+    /// 22P05.
     pub fn decode(self, bytes: &[u8]) -> SqlResult<Cow<'_, str>> {
         if bytes.contains(&0) {
             return Err(self.malformed(&[0]));
@@ -208,7 +211,8 @@ impl Charset {
         }
     }
 
-    /// As [`Charset::encode`], with `?` for missing characters: for messages that must be delivered.
+    /// As [`Charset::encode`], with `?` for missing characters: for messages that must be
+    /// delivered.
     pub fn encode_lossy(self, text: &str) -> Cow<'_, [u8]> {
         self.encode(text).unwrap_or_else(|_| {
             let mut bytes = Vec::with_capacity(text.len());
@@ -241,7 +245,8 @@ impl Charset {
                 // characters must be rejected.
                 let is_extension = matches!(self.name(), "EUC_CN" | "EUC_KR")
                     && encoded.iter().any(|byte| *byte < 0xA1);
-                // The yen sign must not become a backslash, which is an escape in COPY and in arrays.
+                // The yen sign must not become a backslash, which is an escape in COPY and in
+                // arrays.
                 if is_missing || is_extension || encoded.is_ascii() {
                     return false;
                 }

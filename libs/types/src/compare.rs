@@ -1,4 +1,5 @@
-//! Order, equality and hash of values, as PostgreSQL's default btree and hash operator classes define them.
+//! Order, equality and hash of values, as PostgreSQL's default btree and hash operator classes
+//! define them.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -32,7 +33,8 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
         | (Datum::Timestamp(left), Datum::Timestamp(right))
         | (Datum::TimestampTz(left), Datum::TimestampTz(right)) => left.cmp(right),
         (Datum::TimeTz(left, left_west), Datum::TimeTz(right, right_west)) => {
-            // By the instant in UTC; equal instants by zone, so that only identical values are equal.
+            // By the instant in UTC; equal instants by zone, so that only identical values are
+            // equal.
             let instant = |time: i64, west: i32| time + i64::from(west) * 1_000_000;
             instant(*left, *left_west)
                 .cmp(&instant(*right, *right_west))
@@ -67,8 +69,8 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
     }
 }
 
-/// As [`compare`], for values whose type is known: the padding of `char(n)` does not count, and text search values
-/// have an order of their own.
+/// As [`compare`], for values whose type is known: the padding of `char(n)` does not count, and
+/// text search values have an order of their own.
 pub fn compare_as(type_oid: Oid, left: &Datum, right: &Datum) -> Ordering {
     match (left, right) {
         (Datum::Text(left), Datum::Text(right)) if type_oid == oid::BPCHAR => {

@@ -50,7 +50,8 @@ pub enum Datum {
     Unsigned(u64),
     /// Cents.
     Money(i64),
-    /// A value of an enum: the sort position of its label, which never changes. The catalog knows the label.
+    /// A value of an enum: the sort position of its label, which never changes. The catalog knows
+    /// the label.
     Enum(f32),
     /// `bit` and `varbit`.
     Bits(Arc<crate::bits::BitString>),

@@ -52,7 +52,8 @@ pub struct ErrorFields {
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// Byte offset (0-based) into the statement's text; the wire layer turns it into a 1-based character position.
+    /// Byte offset (0-based) into the statement's text; the wire layer turns it into a 1-based
+    /// character position.
     pub location: Option<u32>,
     pub context: Option<String>,
     pub schema: Option<String>,

@@ -70,7 +70,8 @@ pub enum ByteaFormat {
     Escape,
 }
 
-/// Settings that change how values are read and written; copied out of the session once per statement.
+/// Settings that change how values are read and written; copied out of the session once per
+/// statement.
 #[derive(Clone, Debug)]
 pub struct Formats {
     pub date_format: DateFormat,

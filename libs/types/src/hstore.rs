@@ -109,7 +109,8 @@ impl Hstore {
         }
     }
 
-    /// The binary wire format, which is also the stored one: a count, then keys and values with their lengths.
+    /// The binary wire format, which is also the stored one: a count, then keys and values with
+    /// their lengths.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = (self.0.len() as i32).to_be_bytes().to_vec();
         for text in self.strings() {

@@ -1,7 +1,7 @@
 //! `json` and `jsonb` values.
 //!
-//! `json` keeps the text it was written as and is only [validated](validate); `jsonb` is a [`Json`] tree whose numbers are
-//! exact and whose objects are sorted.
+//! `json` keeps the text it was written as and is only [validated](validate); `jsonb` is a [`Json`]
+//! tree whose numbers are exact and whose objects are sorted.
 
 mod order;
 mod parse;
@@ -20,8 +20,8 @@ use crate::numeric::Numeric;
 /// parsed or stored.
 pub const MAX_BUILT_DEPTH: usize = 5_000;
 
-/// A `jsonb` value. Objects are sorted by key length, then key bytes, without duplicates: build them with
-/// [`Json::object`].
+/// A `jsonb` value. Objects are sorted by key length, then key bytes, without duplicates: build
+/// them with [`Json::object`].
 #[derive(Debug)]
 pub enum Json {
     Null,

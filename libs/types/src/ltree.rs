@@ -1,4 +1,5 @@
-//! `ltree`, a path of labels such as `Top.Science.Astronomy`, and the two pattern types that match it.
+//! `ltree`, a path of labels such as `Top.Science.Astronomy`, and the two pattern types that match
+//! it.
 //!
 //! `lquery` and `ltxtquery` values are [`crate::Datum::Text`] in canonical form.
 

@@ -11,14 +11,16 @@ use crate::{Datum, Oid};
 const MAX_DEPTH: usize = 1_000;
 
 impl Datum {
-    /// A composite value of arbitrary fields. Fails the statement with 54001 if it nests too deeply.
+    /// A composite value of arbitrary fields. Fails the statement with 54001 if it nests too
+    /// deeply.
     pub fn record(fields: impl Into<Arc<[(Oid, Datum)]>>) -> Datum {
         let record = Datum::Record(fields.into());
         limits::check_depth(record.depth(&mut |_| ()), MAX_DEPTH);
         record
     }
 
-    /// Whether containers nest at most `levels` deep, and `jsonb` values at most [`json::MAX_DEPTH`].
+    /// Whether containers nest at most `levels` deep, and `jsonb` values at most
+    /// [`json::MAX_DEPTH`].
     pub fn nests_within(&self, levels: usize) -> bool {
         let mut json_depth = 0;
         let depth = self.depth(&mut |json| json_depth = json.depth().max(json_depth));

@@ -228,7 +228,8 @@ impl PartialOrd for Inet {
     }
 }
 
-/// Reads a hardware address of 6 or 8 bytes as a number; `macaddr8` widens 6 bytes by `ff:fe` in the middle.
+/// Reads a hardware address of 6 or 8 bytes as a number; `macaddr8` widens 6 bytes by `ff:fe` in
+/// the middle.
 pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     let name = if is_long { "macaddr8" } else { "macaddr" };
     let wrong = || {

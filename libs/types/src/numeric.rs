@@ -1,9 +1,10 @@
 //! `numeric`: exact numbers of any size, with NaN and the infinities.
 //!
-//! A value is either *small*, an `i128` and a decimal scale, which covers nearly all numbers that occur, or *large*,
-//! groups of four decimal digits as PostgreSQL stores them ([`digits::Digits`]). Every operation tries the small form
-//! first and falls back to groups when it does not fit. The form is chosen by size alone, so equal values with equal
-//! scales always have the same form. Result scales follow PostgreSQL's rules exactly: they are visible to users.
+//! A value is either *small*, an `i128` and a decimal scale, which covers nearly all numbers that
+//! occur, or *large*, groups of four decimal digits as PostgreSQL stores them ([`digits::Digits`]).
+//! Every operation tries the small form first and falls back to groups when it does not fit. The
+//! form is chosen by size alone, so equal values with equal scales always have the same form.
+//! Result scales follow PostgreSQL's rules exactly: they are visible to users.
 //!
 //! A value takes 16 bytes. It needs no heap allocation if its mantissa fits 64 bits, which is the
 //! usual case.
@@ -184,8 +185,9 @@ impl Numeric {
         }
     }
 
-    /// Sign, exponent of the first group in powers of 10,000, and the groups without leading and trailing zeros, so
-    /// that equal values give equal groups; `None` for NaN and the infinities. Zero has no groups.
+    /// Sign, exponent of the first group in powers of 10,000, and the groups without leading and
+    /// trailing zeros, so that equal values give equal groups; `None` for NaN and the infinities.
+    /// Zero has no groups.
     pub fn groups(&self) -> Option<(bool, i32, GroupVec)> {
         let digits = self.digits()?;
         Some((digits.negative, digits.weight, digits.groups))
@@ -510,7 +512,8 @@ impl Numeric {
     }
 }
 
-/// The scale of a quotient: at least 16 significant digits, and no less than either operand's scale.
+/// The scale of a quotient: at least 16 significant digits, and no less than either operand's
+/// scale.
 fn quotient_scale(left: &Numeric, right: &Numeric) -> i32 {
     let (left_weight, left_group) = left.leading_group();
     let (right_weight, right_group) = right.leading_group();

@@ -3,7 +3,8 @@
 /// PostgreSQL's object identifier.
 pub type Oid = u32;
 
-/// A type with its modifier: `varchar(10)` is `{1043, 14}`, as PostgreSQL encodes it; −1 is no modifier.
+/// A type with its modifier: `varchar(10)` is `{1043, 14}`, as PostgreSQL encodes it; −1 is no
+/// modifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SqlType {
     pub oid: Oid,

@@ -1,4 +1,5 @@
-//! `pg_snapshot` and `txid_snapshot`: `xmin:xmax:running,…`. A value is [`crate::Datum::Text`] in canonical form.
+//! `pg_snapshot` and `txid_snapshot`: `xmin:xmax:running,…`. A value is [`crate::Datum::Text`] in
+//! canonical form.
 
 use std::fmt;
 

@@ -116,7 +116,8 @@ pub fn stable_hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> 29)
 }
 
-/// The handle of a row key, as `block << 16 | offset`. The offset is one that PostgreSQL considers valid.
+/// The handle of a row key, as `block << 16 | offset`. The offset is one that PostgreSQL considers
+/// valid.
 pub fn handle(key: &[u8]) -> u64 {
     let hash = stable_hash(key);
     let blocks = HANDLE_BLOCKS.end - HANDLE_BLOCKS.start;

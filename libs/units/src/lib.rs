@@ -1,7 +1,7 @@
 //! Parses durations and sizes on the command line, using `humantime` and `bytesize`.
 //!
-//! Two conventions differ from those libraries: a duration without a unit is in seconds, and `kB`, `MB` and `GB` are powers
-//! of 1024, as in PostgreSQL.
+//! Two conventions differ from those libraries: a duration without a unit is in seconds, and `kB`,
+//! `MB` and `GB` are powers of 1024, as in PostgreSQL.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseError> {
     }
     let parse = |text: &str| humantime::parse_duration(text).map_err(|_| ParseError::Duration);
     let (number, unit) = split_unit(text);
-    // humantime rejects some fractions, such as `.5s` and `0.001h`, so a single number is scaled here.
+    // humantime rejects some fractions, such as `.5s` and `0.001h`, so a single number is scaled
+    // here.
     let Ok(number) = number.parse::<f64>() else { return parse(text) };
     let seconds = if unit.is_empty() { 1.0 } else { parse(&format!("1{unit}"))?.as_secs_f64() };
     Duration::try_from_secs_f64(number * seconds).map_err(|_| ParseError::OutOfRange)
@@ -66,7 +67,8 @@ pub fn time_between(
     }
 }
 
-/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare `off` as `false`.
+/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare
+/// `off` as `false`.
 pub fn is_off(text: &str) -> bool {
     let words = ["off", "none", "no", "false", "disabled"];
     words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))

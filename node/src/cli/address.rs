@@ -1,4 +1,5 @@
-//! Network addresses on the command line: `HOST:PORT`, where the host is a name or an IP address and the port is optional.
+//! Network addresses on the command line: `HOST:PORT`, where the host is a name or an IP address
+//! and the port is optional.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
@@ -126,7 +127,8 @@ pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, Addre
     }
 }
 
-/// A parser for the addresses of other nodes. Names are resolved at each connection, because they may not exist yet.
+/// A parser for the addresses of other nodes. Names are resolved at each connection, because they
+/// may not exist yet.
 pub fn peer(default_port: u16) -> impl Fn(&str) -> Result<String, AddressError> + Clone {
     move |text| match text.trim() {
         // A trailing comma leaves an empty item.

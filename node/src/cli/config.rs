@@ -1,11 +1,12 @@
 //! Combines flags, environment variables and the `--config` file, in that order of precedence.
 //!
-//! Everything is derived from clap's definitions, so a new option needs no code here. The command line is parsed twice: once
-//! to find the command, the file and the options that are already set, and again with the file's other options appended as
-//! flags.
+//! Everything is derived from clap's definitions, so a new option needs no code here. The command
+//! line is parsed twice: once to find the command, the file and the options that are already set,
+//! and again with the file's other options appended as flags.
 //!
-//! Top-level keys are the options of `quorate start`. Another command takes a key if its option has the same name and the
-//! same variable, as `--data-dir` does. A table named after a command, such as `[endpoint]`, holds options of that command.
+//! Top-level keys are the options of `quorate start`. Another command takes a key if its option has
+//! the same name and the same variable, as `--data-dir` does. A table named after a command, such
+//! as `[endpoint]`, holds options of that command.
 
 pub mod carried;
 mod file;
@@ -39,7 +40,8 @@ pub fn command() -> Command {
     )
 }
 
-/// Adds `--config` to each command that reads variables, and lets switches take the usual words for true and false.
+/// Adds `--config` to each command that reads variables, and lets switches take the usual words for
+/// true and false.
 fn extend(command: Command) -> Command {
     let command = command.mut_subcommands(extend).mut_args(|option| match option.get_action() {
         ArgAction::SetTrue => option.value_parser(parse_boolean),
@@ -76,7 +78,8 @@ fn ignore_empty_variables(command: Command) -> Command {
     })
 }
 
-/// Parses the process's arguments. Returns `None` after `--print-config`; exits after help or an invalid flag.
+/// Parses the process's arguments. Returns `None` after `--print-config`; exits after help or an
+/// invalid flag.
 #[expect(clippy::print_stdout, reason = "the configuration is the output of --print-config")]
 pub fn parse() -> Result<Option<CommandLine>, Exit> {
     let command = ignore_empty_variables(command());

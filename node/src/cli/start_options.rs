@@ -55,7 +55,8 @@ pub struct StartOptions {
         help_heading = "Network"
     )]
     pub node_addr: ListenAddress,
-    /// Node addresses of the cluster to join. Without it, an empty data directory starts a new cluster.
+    /// Node addresses of the cluster to join. Without it, an empty data directory starts a new
+    /// cluster.
     #[arg(
         long,
         env = "QUORATE_JOIN",
@@ -65,10 +66,12 @@ pub struct StartOptions {
         help_heading = "Cluster"
     )]
     pub join: Vec<String>,
-    /// Create the cluster once every --join address has answered that it has none. Set it on one node; it can stay set.
+    /// Create the cluster once every --join address has answered that it has none. Set it on one
+    /// node; it can stay set.
     #[arg(long, env = "QUORATE_INIT", help_heading = "Cluster")]
     pub init: bool,
-    /// Leave the cluster when stopped, and join as a new node at the next start. For readers and gateways.
+    /// Leave the cluster when stopped, and join as a new node at the next start. For readers and
+    /// gateways.
     #[arg(long, env = "QUORATE_EPHEMERAL", help_heading = "Cluster")]
     pub ephemeral: bool,
     /// Region and zone of this node; voters are spread across them.
@@ -85,7 +88,8 @@ pub struct StartOptions {
     /// Role of a new node [default: full].
     #[arg(long, env = "QUORATE_ROLE", value_parser = role_parser(), value_name = "ROLE", help_heading = "Cluster")]
     pub role: Option<Role>,
-    /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default: all rows].
+    /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default: all
+    /// rows].
     #[arg(long, env = "QUORATE_SHARE", value_name = "K/N", help_heading = "Cluster")]
     pub share: Option<protocol::storage_shard::StorageShard>,
     /// Host name advertised to other nodes and clients [default: the listen address].
@@ -101,8 +105,8 @@ pub struct StartOptions {
         help_heading = "Cluster"
     )]
     pub reach: Vec<(String, String)>,
-    /// Trust this machine's clock to be within TIME of true time. Commits take at least twice that, and reads may be stale
-    /// if the clock is further off [default: nodes measure their offsets].
+    /// Trust this machine's clock to be within TIME of true time. Commits take at least twice that,
+    /// and reads may be stale if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
     /// Minimum time without a message from the leader before this node starts or joins an election,
@@ -110,18 +114,20 @@ pub struct StartOptions {
     /// unresponsive machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
-    /// Move the votes of a node that has been silent for TIME to other nodes, and remove it if it is ephemeral; at least
-    /// 3s, or "never".
+    /// Move the votes of a node that has been silent for TIME to other nodes, and remove it if it
+    /// is ephemeral; at least 3s, or "never".
     #[arg(long, env = "QUORATE_REPAIR_AFTER", default_value = "30s", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
     pub repair_after: Duration,
-    /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary for TIME; or "never"
-    /// [default: 1min; 1h for a lone node].
+    /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary
+    /// for TIME; or "never" [default: 1min; 1h for a lone node].
     #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]
     pub finalize_after: Option<Duration>,
-    /// Directory with ca.crt, node.crt and node.key [default: certs in the data directory, generated if missing].
+    /// Directory with ca.crt, node.crt and node.key [default: certs in the data directory,
+    /// generated if missing].
     #[arg(long, env = "QUORATE_CERTS_DIR", value_name = "DIR", help_heading = "Security")]
     pub certs_dir: Option<PathBuf>,
-    /// Directory with ca.crt and ca.key. The node issues and renews its own certificate, and the cluster assigns its id.
+    /// Directory with ca.crt and ca.key. The node issues and renews its own certificate, and the
+    /// cluster assigns its id.
     #[arg(
         long,
         env = "QUORATE_CA_DIR",
@@ -130,7 +136,8 @@ pub struct StartOptions {
         help_heading = "Security"
     )]
     pub ca_dir: Option<PathBuf>,
-    /// With --ca-dir: how long the node's certificates are valid; it renews them at half that time [default: 365d].
+    /// With --ca-dir: how long the node's certificates are valid; it renews them at half that time
+    /// [default: 365d].
     #[arg(long, env = "QUORATE_CERT_LIFETIME", requires = "ca_dir", value_parser = time_between("5s", "36500d"), value_name = "TIME", help_heading = "Security")]
     pub cert_lifetime: Option<Duration>,
     /// More host names for a certificate that the node issues itself, such as a load balancer's.
@@ -144,8 +151,8 @@ pub struct StartOptions {
         help_heading = "Security"
     )]
     pub admin_password_file: Option<PathBuf>,
-    /// Client authentication rules in pg_hba.conf format [default: pg_hba.conf in the data directory; without it,
-    /// all clients need a password].
+    /// Client authentication rules in pg_hba.conf format [default: pg_hba.conf in the data
+    /// directory; without it, all clients need a password].
     #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
     pub hba_file: Option<PathBuf>,
     /// Disable TLS and passwords; loopback addresses only.
@@ -154,8 +161,8 @@ pub struct StartOptions {
     /// Number of adjudicator shards in a new cluster, 1 to 256 [default: 4].
     #[arg(long, env = "QUORATE_ADJUDICATORS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Tuning")]
     pub adjudicators: Option<u32>,
-    /// Home regions of a new cluster, for ALTER TABLE ... SET (home_region = NAME). Each gets its own journal, led
-    /// from that region.
+    /// Home regions of a new cluster, for ALTER TABLE ... SET (home_region = NAME). Each gets its
+    /// own journal, led from that region.
     #[arg(long, env = "QUORATE_HOME_REGIONS", value_delimiter = ',', value_parser = region, value_name = "NAME,...", help_heading = "Cluster")]
     pub home_regions: Vec<String>,
     /// Recycle query processors at this age; clients stay connected.
@@ -171,24 +178,26 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub qp_isolation: Isolation,
-    /// Minimum number of query processors, with --qp-isolation process. With two or more, sessions fail over
-    /// immediately after a crash.
+    /// Minimum number of query processors, with --qp-isolation process. With two or more, sessions
+    /// fail over immediately after a crash.
     #[arg(long, env = "QUORATE_QP_MIN", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
     pub qp_min: u32,
     /// Maximum number of query processors (one per 64 sessions).
     #[arg(long, env = "QUORATE_QP_MAX", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
     pub qp_max: u32,
-    /// Memory limit per query processor process: it is recycled above this, and killed if it keeps growing; 0 for
-    /// no limit [default: half of RAM].
+    /// Memory limit per query processor process: it is recycled above this, and killed if it keeps
+    /// growing; 0 for no limit [default: half of RAM].
     #[arg(long, env = "QUORATE_QP_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub qp_memory: Option<u64>,
     /// Memory a statement may use before it spills to disk.
     #[arg(long, env = "QUORATE_QUERY_MEMORY", default_value = "128MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub query_memory: u64,
-    /// Memory at which a statement fails (53200); zero is no limit [default: 1GiB, or 8 times --query-memory if larger].
+    /// Memory at which a statement fails (53200); zero is no limit [default: 1GiB, or 8 times
+    /// --query-memory if larger].
     #[arg(long, env = "QUORATE_MAX_STATEMENT_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_statement_memory: Option<u64>,
-    /// Memory of the whole node at which large statements fail (53200); zero is no limit [default: 60% of RAM or of the container's limit].
+    /// Memory of the whole node at which large statements fail (53200); zero is no limit [default:
+    /// 60% of RAM or of the container's limit].
     #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_memory: Option<u64>,
     /// Size of the block cache.
@@ -226,7 +235,8 @@ pub struct StartOptions {
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
     pub log_level: String,
-    /// Log statements that take at least TIME; the default of log_min_duration_statement on this node.
+    /// Log statements that take at least TIME; the default of log_min_duration_statement on this
+    /// node.
     #[arg(long, env = "QUORATE_SLOW_QUERY", value_parser = parse_duration, value_name = "TIME")]
     pub slow_query: Option<Duration>,
     /// Print JSON lines even on a terminal.

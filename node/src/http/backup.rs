@@ -1,6 +1,8 @@
-//! The node's side of `quorate backup` and `quorate cluster set --archive`: `POST /api/v1/backup`, with the command token.
+//! The node's side of `quorate backup` and `quorate cluster set --archive`: `POST /api/v1/backup`,
+//! with the command token.
 //!
-//! The headers are sent at once and the JSON result when it is ready, because a digest reads the whole database.
+//! The headers are sent at once and the JSON result when it is ready, because a digest reads the
+//! whole database.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! The node's side of `quorate check`: `POST /api/v1/check` streams one JSON event per line.
 //!
-//! The route needs the command token, because events show keys of any table. Closing the connection cancels the check.
+//! The route needs the command token, because events show keys of any table. Closing the connection
+//! cancels the check.
 
 use std::convert::Infallible;
 use std::sync::Arc;

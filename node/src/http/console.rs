@@ -1,4 +1,5 @@
-//! The node's side of the web console: its reports, those of its peers, and SQL connections through its gateway.
+//! The node's side of the web console: its reports, those of its peers, and SQL connections through
+//! its gateway.
 
 mod survival;
 mod usage;

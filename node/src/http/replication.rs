@@ -1,4 +1,5 @@
-//! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST /api/v1/replication`, with the command token.
+//! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST
+//! /api/v1/replication`, with the command token.
 //!
 //! A command is answered with JSON lines: its progress, then its report. It continues if the client
 //! disconnects.

@@ -1,4 +1,5 @@
-//! `GET /api/v1/transactions`: the age of this node's oldest open transaction, for the blue/green guardrail.
+//! `GET /api/v1/transactions`: the age of this node's oldest open transaction, for the blue/green
+//! guardrail.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,6 +1,8 @@
-//! Client access control: certificates and `pg_hba.conf`, loaded at startup and on SIGHUP or `pg_reload_conf()`.
+//! Client access control: certificates and `pg_hba.conf`, loaded at startup and on SIGHUP or
+//! `pg_reload_conf()`.
 //!
-//! Certificates are also loaded when their files change. The rules are not: as in PostgreSQL, an edit waits for a reload.
+//! Certificates are also loaded when their files change. The rules are not: as in PostgreSQL, an
+//! edit waits for a reload.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Connects the [`BackupService`] to a node, and applies the `--archive` options of `quorate start`.
+//! Connects the [`BackupService`] to a node, and applies the `--archive` options of `quorate
+//! start`.
 
 use std::sync::Arc;
 
@@ -141,7 +142,8 @@ pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     write_json(&server.directory.file(LAST_OPTIONS), &SettingsChange::default())
 }
 
-/// Applies the options that have changed since the last start, so that a restart does not undo `quorate cluster set`.
+/// Applies the options that have changed since the last start, so that a restart does not undo
+/// `quorate cluster set`.
 pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
     let Server { options, directory, status, .. } = server;
     if !directory.identity.role.serves_sql() {

@@ -1,5 +1,5 @@
-//! Makes a client's first write and the decision to [abandon a new cluster](data_directory::rejoin) mutually
-//! exclusive.
+//! Makes a client's first write and the decision to [abandon a new cluster](data_directory::rejoin)
+//! mutually exclusive.
 //!
 //! Upholds: D1
 

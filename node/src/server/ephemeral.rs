@@ -9,7 +9,8 @@ use membership::{ChangeError, Command, Member};
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Non-voters never count towards the required voters or replicas, so they may leave a degraded cluster.
+/// Non-voters never count towards the required voters or replicas, so they may leave a degraded
+/// cluster.
 async fn decommission(member: &Member, nodes: Vec<u32>) -> Result<(), ChangeError> {
     member.changes().execute(&Command::Decommission { nodes, force: true }).await.map(drop)
 }

@@ -1,4 +1,5 @@
-//! Binds all of a node's ports, before any other work, so that a port conflict leaves nothing behind.
+//! Binds all of a node's ports, before any other work, so that a port conflict leaves nothing
+//! behind.
 
 use std::net::SocketAddr;
 
@@ -14,7 +15,8 @@ use crate::cli::StartOptions;
 use crate::cli::address::{ListenAddress, with_port};
 
 pub struct Listeners {
-    /// The read-write endpoint, then the read-only one if there is one. Empty if the role serves no SQL.
+    /// The read-write endpoint, then the read-only one if there is one. Empty if the role serves no
+    /// SQL.
     pub sql: Vec<(SqlAddress, TcpListener)>,
     pub http: TcpListener,
     pub nodes: TcpListener,

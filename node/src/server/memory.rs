@@ -7,8 +7,8 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::cli::StartOptions;
 
-/// The default budget's share of the available memory. The rest covers stacks, fragmentation, and what statements allocate
-/// between two checks.
+/// The default budget's share of the available memory. The rest covers stacks, fragmentation, and
+/// what statements allocate between two checks.
 const NODE_PERCENT: u64 = 60;
 /// The minimum that a default budget leaves for statements, however large the caches are.
 const WORKING_BYTES: u64 = 256 << 20;

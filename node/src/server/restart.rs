@@ -1,4 +1,5 @@
-//! Restarts the node in place with `exec`, which keeps its process id. A resync, a rejoin and a recovery need this.
+//! Restarts the node in place with `exec`, which keeps its process id. A resync, a rejoin and a
+//! recovery need this.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -34,8 +35,9 @@ pub fn restore_process_name() {
     }
 }
 
-/// Reaps the query processors from before an `exec`, which kills them along with the threads that would have waited for
-/// them. Must run before any child is started, or it could take that child's exit status.
+/// Reaps the query processors from before an `exec`, which kills them along with the threads that
+/// would have waited for them. Must run before any child is started, or it could take that child's
+/// exit status.
 pub fn reap_inherited_children() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }

@@ -198,7 +198,8 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Resolves if `--standby-of` was changed to name a cluster of another global database than the data directory's.
+/// Resolves if `--standby-of` was changed to name a cluster of another global database than the
+/// data directory's.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,

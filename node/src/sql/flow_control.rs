@@ -104,7 +104,8 @@ impl FlowControl {
     }
 }
 
-/// Waits for `tau` and for compaction, up to [`WAIT_MAX`]. Returns whether storage is still congested.
+/// Waits for `tau` and for compaction, up to [`WAIT_MAX`]. Returns whether storage is still
+/// congested.
 async fn settle(storage: &Storage, tau: Timestamp) -> bool {
     let settled = async {
         // Fails only if the node is stopping, which needs no wait.

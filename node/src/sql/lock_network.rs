@@ -62,8 +62,8 @@ impl Cluster {
         self.membership.is_multi_node() && self.membership.version().allows(ClusterVersion::V2)
     }
 
-    /// Whether the node failed both the last request and the last heartbeat. One that has restarted can lead before this
-    /// node's next heartbeat, so a leader is always tried.
+    /// Whether the node failed both the last request and the last heartbeat. One that has restarted
+    /// can lead before this node's next heartbeat, so a leader is always tried.
     fn is_down(&self, node: u32) -> bool {
         let has_failed = self.failed.lock().contains(&node);
         let leads = |shard: ShardId| self.journals.leader(JournalId(shard.0)) == Some(node.into());

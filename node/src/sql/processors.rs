@@ -1,4 +1,5 @@
-//! Runs the query processors, in this process or in child processes, and switches them to another binary (`quorate upgrade`).
+//! Runs the query processors, in this process or in child processes, and switches them to another
+//! binary (`quorate upgrade`).
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;

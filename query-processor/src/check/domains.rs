@@ -1,4 +1,5 @@
-//! Checks stored values against the validated constraints of their domains, also inside arrays, composites and ranges.
+//! Checks stored values against the validated constraints of their domains, also inside arrays,
+//! composites and ranges.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

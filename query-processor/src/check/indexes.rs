@@ -1,8 +1,9 @@
 //! Compares one secondary index with the rows of its table.
 //!
-//! The expected entries come from the code that writes them, so all index kinds are treated alike. They are compared with
-//! the stored entries by an order-independent fingerprint: sums of 64-bit keyed hashes, in buckets by entry key. An intact
-//! index therefore costs one sequential scan, and only entries in buckets that differ are looked up.
+//! The expected entries come from the code that writes them, so all index kinds are treated alike.
+//! They are compared with the stored entries by an order-independent fingerprint: sums of 64-bit
+//! keyed hashes, in buckets by entry key. An intact index therefore costs one sequential scan, and
+//! only entries in buckets that differ are looked up.
 
 use std::hash::{BuildHasher, RandomState};
 

@@ -1,7 +1,8 @@
 //! The online integrity check behind `quorate check`.
 //!
-//! For each database it checks the catalog, then one table at a time. It only reads MVCC snapshots, so it takes no locks
-//! and conflicts with no transaction. Results are streamed as [`Event`]s; memory does not depend on the size of a table.
+//! For each database it checks the catalog, then one table at a time. It only reads MVCC snapshots,
+//! so it takes no locks and conflicts with no transaction. Results are streamed as [`Event`]s;
+//! memory does not depend on the size of a table.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -46,7 +47,8 @@ pub struct Request {
     pub restore_missing: bool,
 }
 
-/// Runs the check on a thread that may block. Damage is reported, not returned: an error means that the check is incomplete.
+/// Runs the check on a thread that may block. Damage is reported, not returned: an error means that
+/// the check is incomplete.
 pub fn run(services: &Arc<Services>, request: &Request, reporter: &mut Reporter) -> SqlResult<()> {
     let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
     let databases = select(services.all_catalogs(tau)?, request)?;

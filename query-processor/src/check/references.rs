@@ -1,4 +1,5 @@
-//! Checks the catalog of one database: every OID resolves, links that are stored at both ends agree, and stored SQL binds.
+//! Checks the catalog of one database: every OID resolves, links that are stored at both ends
+//! agree, and stored SQL binds.
 
 use std::collections::BTreeSet;
 use std::fmt;

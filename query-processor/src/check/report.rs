@@ -176,7 +176,8 @@ impl Reporter {
         }
     }
 
-    /// Records that an expression of the object failed, unless the node or the cluster is the cause.
+    /// Records that an expression of the object failed, unless the node or the cluster is the
+    /// cause.
     pub(super) fn expression_error(
         &mut self,
         object: &str,

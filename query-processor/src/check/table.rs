@@ -1,11 +1,12 @@
 //! The scans that check one table.
 //!
-//! 1. Scan the rows: check their constraints, and add the index entries that they should have to a fingerprint per index.
+//! 1. Scan the rows: check their constraints, and add the index entries that they should have to a
+//!    fingerprint per index.
 //! 2. Scan each index and subtract its entries from the fingerprint.
 //! 3. Only if a fingerprint is not zero: scan both again, and look up the entries that may differ.
 //!
-//! Steps 1 and 2 need one snapshot. If it had to be replaced because of its age, step 3 looks up every entry instead: a single
-//! lookup is valid in any snapshot.
+//! Steps 1 and 2 need one snapshot. If it had to be replaced because of its age, step 3 looks up
+//! every entry instead: a single lookup is valid in any snapshot.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

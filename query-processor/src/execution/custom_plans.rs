@@ -1,4 +1,5 @@
-//! Chooses for each execution of a cached statement between its generic plan and a custom plan for the parameters' values.
+//! Chooses for each execution of a cached statement between its generic plan and a custom plan for
+//! the parameters' values.
 //!
 //! Planning costs as much as a short statement, so the generic plan's [`Sensitivity`] to its
 //! parameters decides whether to plan again. In doubtful cases the first executions try custom

@@ -1,4 +1,5 @@
-//! The context of one statement: implements the traits through which the planner and the executor reach the transaction.
+//! The context of one statement: implements the traits through which the planner and the executor
+//! reach the transaction.
 
 pub(crate) mod caches;
 mod catalog_view;

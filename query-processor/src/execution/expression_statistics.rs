@@ -1,5 +1,5 @@
-//! Evaluates the expressions of CREATE STATISTICS over ANALYZE's sample. They may call functions, so they run as the
-//! table's owner.
+//! Evaluates the expressions of CREATE STATISTICS over ANALYZE's sample. They may call functions,
+//! so they run as the table's owner.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Binds and evaluates standalone expressions: COPY defaults and filters, EXECUTE arguments and keys in error messages.
+//! Binds and evaluates standalone expressions: COPY defaults and filters, EXECUTE arguments and
+//! keys in error messages.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

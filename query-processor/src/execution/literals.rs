@@ -40,7 +40,8 @@ impl LiteralReader {
         std::mem::take(&mut *self.0.lock())
     }
 
-    /// Records whether the literal `text` may depend on the clock. Returns the settings to read it with.
+    /// Records whether the literal `text` may depend on the clock. Returns the settings to read it
+    /// with.
     fn note_literal(&self, text: &str) -> Option<Arc<LiteralSettings>> {
         let is_relative =
             |word: &str| RELATIVE_TIMES.iter().any(|one| word.eq_ignore_ascii_case(one));

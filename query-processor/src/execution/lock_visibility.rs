@@ -1,7 +1,8 @@
 //! Statements after an advisory lock see what its earlier holders committed.
 //!
-//! Taking a lock records a *horizon*: a timestamp that covers the commits of all earlier holders. The statement that takes
-//! the lock keeps its snapshot, as in PostgreSQL. The next statement, of the client or of a volatile function, catches up:
+//! Taking a lock records a *horizon*: a timestamp that covers the commits of all earlier holders.
+//! The statement that takes the lock keeps its snapshot, as in PostgreSQL. The next statement, of
+//! the client or of a volatile function, catches up:
 //!
 //! | between the snapshot and the horizon | then |
 //! | --- | --- |
@@ -9,8 +10,8 @@
 //! | something changed, or there were too many reads to track | the snapshot stays; a later read that differs at the horizon gets 40001 |
 //! | the schema changed | snapshot and catalog move if nothing depends on the old catalog; otherwise 40001 |
 //!
-//! In each case the transaction sees one consistent snapshot, so its isolation level holds. Under READ COMMITTED with
-//! locking, the next statement has a new snapshot anyway.
+//! In each case the transaction sees one consistent snapshot, so its isolation level holds. Under
+//! READ COMMITTED with locking, the next statement has a new snapshot anyway.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -104,7 +105,8 @@ pub fn catch_up(
     Ok(true)
 }
 
-/// Moves the snapshot past DDL and returns the new catalog; `None` if the transaction depends on the old one. May block.
+/// Moves the snapshot past DDL and returns the new catalog; `None` if the transaction depends on
+/// the old one. May block.
 pub fn move_past_ddl(
     services: &Services,
     transaction: &Transaction,

@@ -273,7 +273,8 @@ fn plan_with(
     Ok(planned)
 }
 
-/// `pg_dump` restricts access to views, so that a table replaced by a view cannot run code as the dumping role.
+/// `pg_dump` restricts access to views, so that a table replaced by a view cannot run code as the
+/// dumping role.
 fn check_view_access(
     plan: &planner::plan::Statement,
     environment: &StatementEnvironment,

@@ -49,7 +49,8 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     check_superseded(environment, statement)
 }
 
-/// Whether the role could select the columns of a stored key in every row, from the table or from one of its ancestors.
+/// Whether the role could select the columns of a stored key in every row, from the table or from
+/// one of its ancestors.
 pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) -> bool {
     let Some(index) = index_of_key(table, key) else { return false };
     let ancestors = catalog.with_ancestors(table.oid);

@@ -61,7 +61,8 @@ fn newest_definition(
     let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
         return Ok(known.clone());
     };
-    // After TRUNCATE … RESTART IDENTITY, new values would collide with rows that this snapshot still sees.
+    // After TRUNCATE … RESTART IDENTITY, new values would collide with rows that this snapshot
+    // still sees.
     let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
     if let Some((table, _)) = known.owned_by
         && rows(&present, table) != rows(catalog, table)

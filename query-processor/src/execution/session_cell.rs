@@ -1,4 +1,5 @@
-//! The session state that running statements share with the connection task: settings, role, notices and `currval`.
+//! The session state that running statements share with the connection task: settings, role,
+//! notices and `currval`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -262,7 +263,8 @@ impl SessionCell {
         self.read_only_requested.store(true, Ordering::Relaxed);
     }
 
-    /// Whether `set_config` has made the transaction read-only since the last call, and that was not undone.
+    /// Whether `set_config` has made the transaction read-only since the last call, and that was
+    /// not undone.
     pub fn take_read_only_request(&self) -> bool {
         self.read_only_requested.swap(false, Ordering::Relaxed)
             && self.with_settings(|settings| settings.is_on("transaction_read_only"))

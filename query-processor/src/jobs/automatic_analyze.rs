@@ -1,8 +1,9 @@
 //! Auto-analyze, as in PostgreSQL's autovacuum.
 //!
-//! Every ten seconds the node analyzes the tables whose changes exceed `autovacuum_analyze_threshold` plus
-//! `autovacuum_analyze_scale_factor` of their rows. It counts only its own commits, conflicts with no transaction and uses at most a
-//! fifth of a core. Counts are lost in a restart, so a large table without statistics is analyzed once.
+//! Every ten seconds the node analyzes the tables whose changes exceed
+//! `autovacuum_analyze_threshold` plus `autovacuum_analyze_scale_factor` of their rows. It counts
+//! only its own commits, conflicts with no transaction and uses at most a fifth of a core. Counts
+//! are lost in a restart, so a large table without statistics is analyzed once.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};

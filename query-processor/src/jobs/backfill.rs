@@ -1,4 +1,5 @@
-//! Backfills a new index: in bulk while its table is not written, and otherwise in small transactions.
+//! Backfills a new index: in bulk while its table is not written, and otherwise in small
+//! transactions.
 
 mod sorted;
 

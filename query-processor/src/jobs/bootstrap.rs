@@ -20,7 +20,8 @@ pub async fn is_initialized(services: &Arc<Services>) -> SqlResult<bool> {
     Ok(exists)
 }
 
-/// Creates the bootstrap role with this password, and the standard databases. Fails if the catalog exists.
+/// Creates the bootstrap role with this password, and the standard databases. Fails if the catalog
+/// exists.
 pub async fn initialize(services: &Services, password: Option<&str>) -> SqlResult<()> {
     let mut writes = Vec::new();
     for mut descriptor in catalog::bootstrap_descriptors() {

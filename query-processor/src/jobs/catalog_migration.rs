@@ -1,4 +1,5 @@
-//! Binds the definitions of cluster version 1 once the upgrade is finalized, and logs the indexes that need REINDEX.
+//! Binds the definitions of cluster version 1 once the upgrade is finalized, and logs the indexes
+//! that need REINDEX.
 //!
 //! Every node runs this job. Each batch is an ordinary transaction, so if two nodes race, one
 //! commits and the other finds nothing left to do. Unbound definitions keep working, so the job may

@@ -245,9 +245,9 @@ impl CommitDescriber {
         Ok(())
     }
 
-    /// Writes the commit's transaction to `sql`, under a comment with `title`, and emits one description for each part of it.
-    /// Returns whether it emitted any. Internal commits and reservations of sequence values emit
-    /// none.
+    /// Writes the commit's transaction to `sql`, under a comment with `title`, and emits one
+    /// description for each part of it. Returns whether it emitted any. Internal commits and
+    /// reservations of sequence values emit none.
     pub fn describe(
         &mut self,
         commit: &DecidedTransaction,

@@ -1,20 +1,21 @@
-//! Background jobs: online schema changes, auto-analyze, vector index maintenance and garbage collection. This file
-//! schedules the schema changes.
+//! Background jobs: online schema changes, auto-analyze, vector index maintenance and garbage
+//! collection. This file schedules the schema changes.
 //!
 //! An online index build has three steps:
 //!
-//! 1. The session commits the index as *building*, with a job record. Older writers of the table fail with OC001, and all later
-//!    ones maintain the index.
-//! 2. A worker backfills it in small transactions. Each validates that its rows are unchanged since its snapshot, so an entry is
-//!    never older than its row. For a contended row it joins the hot-key queue like any writer.
+//! 1. The session commits the index as *building*, with a job record. Older writers of the table
+//!    fail with OC001, and all later ones maintain the index.
+//! 2. A worker backfills it in small transactions. Each validates that its rows are unchanged since
+//!    its snapshot, so an entry is never older than its row. For a contended row it joins the
+//!    hot-key queue like any writer.
 //! 3. The index becomes *valid*, and queries use it. This aborts no writer.
 //!
 //! A constraint is committed as NOT VALID, which enforces it for all writers, and then validated in
 //! one later snapshot. A change of column types or of the primary key copies the table: see
 //! `rewrite`.
 //!
-//! The job record holds the worker and its progress. Every node takes over jobs that have stalled. If the first worker is still
-//! alive, both write the same entries.
+//! The job record holds the worker and its progress. Every node takes over jobs that have stalled.
+//! If the first worker is still alive, both write the same entries.
 //!
 //! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or
 //! on another node after ten seconds, a worker resumes at the next row. The session that waited for

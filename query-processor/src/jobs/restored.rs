@@ -1,4 +1,5 @@
-//! The parts of a restore that need the catalog: which tables to load, and the steps of the first start.
+//! The parts of a restore that need the catalog: which tables to load, and the steps of the first
+//! start.
 //!
 //! The steps run before any session exists, and are safe to repeat.
 
@@ -26,7 +27,8 @@ const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 pub struct LiveTables(Vec<Catalog>);
 
 impl LiveTables {
-    /// `scan` returns the rows under a key prefix. The result is `None` if anything is unreadable or a job was running.
+    /// `scan` returns the rows under a key prefix. The result is `None` if anything is unreadable
+    /// or a job was running.
     pub fn read(scan: impl Fn(Vec<u8>) -> Option<Vec<StoredRow>>) -> Option<LiveTables> {
         let has_ended = |row: &StoredRow| {
             Job::decode(&row.value).is_some_and(|job| job.state != State::Running)

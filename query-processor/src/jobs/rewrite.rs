@@ -3,12 +3,14 @@
 //! 1. Copy and convert the rows of a snapshot, and track the keys that change meanwhile.
 //! 2. Copy the changed keys again, until few are left.
 //! 3. Take a table lock lease, so that writers wait, and copy the last ones.
-//! 4. Commit the new definition. This fails if a row was written after step 3, so no row is lost if the lease expires.
+//! 4. Commit the new definition. This fails if a row was written after step 3, so no row is lost if
+//!    the lease expires.
 //!
 //! The new rows are invisible until step 4 and need no conflict checks.
 //!
-//! Example with a crash: the node is killed during the copy. The job restarts under a new storage id, and the first copy is garbage
-//! collected. After step 4 it finds the new definition and only records its success.
+//! Example with a crash: the node is killed during the copy. The job restarts under a new storage
+//! id, and the first copy is garbage collected. After step 4 it finds the new definition and only
+//! records its success.
 
 mod copy;
 mod step;
@@ -377,7 +379,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// During the copy, a view may have come to depend on a changed column, or a new column type may have changed.
+    /// During the copy, a view may have come to depend on a changed column, or a new column type
+    /// may have changed.
     fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         ddl::check_type_changes(&self.definitions.old, &self.definitions.new, environment)?;
         let (first, now) = (&self.first_catalog, &environment.catalog);

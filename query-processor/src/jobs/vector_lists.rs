@@ -32,7 +32,8 @@ use crate::services::commit::CommitFailure;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const STEP_ENTRIES: usize = 1_000;
-/// The next generation is trained when there are this many times more entries than the current one was trained on.
+/// The next generation is trained when there are this many times more entries than the current one
+/// was trained on.
 const GROWTH: u64 = 3;
 /// Rows that conflict with a step stay in the pending list. After this many conflicts, the index is
 /// left until the next round.

@@ -1,4 +1,5 @@
-//! The control socket between the node and a query processor process: ordered messages that can carry a file descriptor.
+//! The control socket between the node and a query processor process: ordered messages that can
+//! carry a file descriptor.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;

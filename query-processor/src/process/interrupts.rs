@@ -1,6 +1,7 @@
 //! Carries a statement's interrupt to the node thread that waits for a quorum on its behalf.
 //!
-//! The query processor shuts down its half of the socket and still reads the answer, so it always learns what the node did.
+//! The query processor shuts down its half of the socket and still reads the answer, so it always
+//! learns what the node did.
 
 use std::error::Error;
 use std::io;
@@ -20,7 +21,8 @@ use crate::services::interruptible::{POLL_INTERVAL, check_thread};
 
 const IDLE_SOCKETS_MAX: usize = 32;
 
-/// The query processor's side: sockets with a read timeout, for requests whose answers fit into one read.
+/// The query processor's side: sockets with a read timeout, for requests whose answers fit into one
+/// read.
 #[derive(Default)]
 pub struct InterruptibleRequests {
     idle: Mutex<Vec<RpcSocket>>,

@@ -161,7 +161,8 @@ pub enum Call {
         config: Box<ProcessorConfig>,
         progress: NodeProgress,
     },
-    /// The node's memory limits, and what its other processes use. Follows `Begin` and each [`Report::Memory`].
+    /// The node's memory limits, and what its other processes use. Follows `Begin` and each
+    /// [`Report::Memory`].
     Memory { statement_bytes: usize, node_bytes: usize, other_bytes: usize },
     /// Starts serving a session. Carries the session's channel.
     Session { process_id: i32, cancel_key: Vec<u8> },
@@ -225,7 +226,8 @@ pub enum Request {
     ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
     /// `Result<Page, RemoteReadError>`: up to `rows` rows from the beginning of the range.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
-    /// `Result<Vec<Bytes>, RemoteReadError>`: keys that cut the range into parts of about the same size, ascending.
+    /// `Result<Vec<Bytes>, RemoteReadError>`: keys that cut the range into parts of about the same
+    /// size, ascending.
     Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
     /// `()`: pins a snapshot until it is unpinned or the process ends.
     Pin { number: u64, tau: Timestamp },

@@ -8,19 +8,23 @@
 //!            storage, commits, locks … ═══ RPC ═══ remote services    (one socket per concurrent call)
 //! ```
 //!
-//! The node keeps all state that is shared or must survive a crash of the child: storage, commits, advisory locks, sequences and
-//! listeners. The child parses, plans and executes. It inherits the control socket, and all other sockets are passed over that one,
-//! so there is no address to connect to.
+//! The node keeps all state that is shared or must survive a crash of the child: storage, commits,
+//! advisory locks, sequences and listeners. The child parses, plans and executes. It inherits the
+//! control socket, and all other sockets are passed over that one, so there is no address to
+//! connect to.
 //!
-//! - Every message of the node carries [`messages::NodeProgress`]. A snapshot is never older than the one that came with its
-//!   statement, so it includes every commit acknowledged before the client sent it.
-//! - A session is *idle* when no transaction is open and every message is answered. The end of a response and the changes of the
-//!   session state travel in one frame, so the node can resume an idle session in another process without the previous one.
+//! - Every message of the node carries [`messages::NodeProgress`]. A snapshot is never older than
+//!   the one that came with its statement, so it includes every commit acknowledged before the
+//!   client sent it.
+//! - A session is *idle* when no transaction is open and every message is answered. The end of a
+//!   response and the changes of the session state travel in one frame, so the node can resume an
+//!   idle session in another process without the previous one.
 //! - The node keeps an incomplete client message and replays it to the next process.
 //! - Only the node commits, so after a crash it knows whether a transaction may have committed.
 //!
-//! Example: a process with three sessions is killed. The idle one resumes elsewhere. The one in a transaction gets 57P02. The one
-//! that waits for COMMIT gets 08007, or 57P02 if the commit was refused.
+//! Example: a process with three sessions is killed. The idle one resumes elsewhere. The one in a
+//! transaction gets 57P02. The one that waits for COMMIT gets 08007, or 57P02 if the commit was
+//! refused.
 //!
 //! Upholds: S1, S2, A1.
 

@@ -1,4 +1,5 @@
-//! Relays one session between its client and a query processor process, and keeps the state needed to resume it in another.
+//! Relays one session between its client and a query processor process, and keeps the state needed
+//! to resume it in another.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -273,7 +274,8 @@ impl Relay {
                     self.pass_signals().await?;
                 }
                 written = write(&mut self.writer, &mut self.outgoing), if !self.outgoing.is_empty() => {
-                    // A processor that refuses a large message stops reading, but its error is still to be relayed.
+                    // A processor that refuses a large message stops reading, but its error is
+                    // still to be relayed.
                     if written.is_err() {
                         self.writer = None;
                     }

@@ -1,7 +1,8 @@
 //! Sequences in a query processor process: the node holds the blocks.
 //!
-//! Each value is one request, so values follow the node's order. A statement that draws many in a row gets several at a
-//! time. Unused ones go back to the node, so there are no gaps while the process lives.
+//! Each value is one request, so values follow the node's order. A statement that draws many in a
+//! row gets several at a time. Unused ones go back to the node, so there are no gaps while the
+//! process lives.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -37,7 +37,8 @@ pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
     }
 }
 
-/// Methods that cannot fail return a default if the node is unreachable: this process is then about to end.
+/// Methods that cannot fail return a default if the node is unreachable: this process is then about
+/// to end.
 struct RemoteNode {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,
@@ -96,7 +97,8 @@ impl Monitor for RemoteNode {
     fn commit_decided(&self, _: SubmittedCommit, _: i64, _: &Result<Timestamp, CommitFailure>) {}
 }
 
-/// The node holds the mailboxes and writes notifications to the client, so mailboxes here stay empty.
+/// The node holds the mailboxes and writes notifications to the client, so mailboxes here stay
+/// empty.
 impl NotificationService for RemoteNode {
     fn mailbox(&self, process_id: i32, database: Oid) -> Arc<Mailbox> {
         Mailbox::new(process_id, database)

@@ -1,7 +1,7 @@
 //! The RPC client of a query processor process, and the framing of its messages.
 //!
-//! A blocking call takes a socket from a pool and is served by that socket's thread in the node. It costs two wake-ups and never
-//! waits behind another call.
+//! A blocking call takes a socket from a pool and is served by that socket's thread in the node. It
+//! costs two wake-ups and never waits behind another call.
 //!
 //! ```text
 //! request:   length (4) │ postcard

@@ -53,7 +53,8 @@ pub struct CatalogCache {
 }
 
 impl Services {
-    /// The catalog of `postgres` as of `tau`, which storage has reached. It has the cluster's roles and databases.
+    /// The catalog of `postgres` as of `tau`, which storage has reached. It has the cluster's roles
+    /// and databases.
     pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
         self.catalog_of(BOOTSTRAP_DATABASE, tau)
     }
@@ -63,8 +64,9 @@ impl Services {
         self.latest_catalog(BOOTSTRAP_DATABASE)
     }
 
-    /// The catalog of a database as of the watermark. While a node catches up, its watermark may advance by more than the
-    /// version retention during the read, which is then repeated with a pin.
+    /// The catalog of a database as of the watermark. While a node catches up, its watermark may
+    /// advance by more than the version retention during the read, which is then repeated with a
+    /// pin.
     pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         let tau = self.storage.watermark();
         let loaded = self.catalog_of(database, tau);

@@ -1,4 +1,5 @@
-//! A write or lock on one key: its encoding in spill files, staged blocks and the lock log, and its conflicts.
+//! A write or lock on one key: its encoding in spill files, staged blocks and the lock log, and its
+//! conflicts.
 //!
 //! ```text
 //!  class (1) │ effect (1) │ key length (4) │ value length (4) │ key │ value          little endian

@@ -1,8 +1,8 @@
 //! The keys on which optimistic transactions of this process have recently conflicted.
 //!
-//! With first-committer-wins, n - 1 of n concurrent writers of a row abort. So the writers of a hot key queue for its row lock,
-//! called a *permit* here, and then refresh their snapshots. This is adaptive transaction scheduling (Yoo and Lee, SPAA 2008),
-//! applied per key.
+//! With first-committer-wins, n - 1 of n concurrent writers of a row abort. So the writers of a hot
+//! key queue for its row lock, called a *permit* here, and then refresh their snapshots. This is
+//! adaptive transaction scheduling (Yoo and Lee, SPAA 2008), applied per key.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -37,7 +37,8 @@ pub async fn wait<T>(
     }
 }
 
-/// As [`wait`], without the cost of a timer, for a future that wakes its task at least every [`POLL_INTERVAL`].
+/// As [`wait`], without the cost of a timer, for a future that wakes its task at least every
+/// [`POLL_INTERVAL`].
 pub fn check_on_wake<T>(
     mut future: Pin<&mut impl Future<Output = SqlResult<T>>>,
     check: impl Fn() -> SqlResult<()>,
@@ -79,7 +80,8 @@ pub fn check_thread() -> SqlResult<()> {
     }
 }
 
-/// As [`Services::block_on`]. A commit that the future has submitted may still happen after an interrupt.
+/// As [`Services::block_on`]. A commit that the future has submitted may still happen after an
+/// interrupt.
 pub fn block_on<T>(
     services: &Services,
     future: impl Future<Output = SqlResult<T>>,

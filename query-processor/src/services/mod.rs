@@ -1,7 +1,9 @@
-//! Services that the sessions of a node share: snapshots, commits, catalogs, locks, sequences and notifications.
+//! Services that the sessions of a node share: snapshots, commits, catalogs, locks, sequences and
+//! notifications.
 //!
-//! State that must exist once per node is behind the traits of `SharedServices`. The local implementations are in this folder.
-//! A query processor process gets RPC clients instead, when it starts; no caller knows which it has.
+//! State that must exist once per node is behind the traits of `SharedServices`. The local
+//! implementations are in this folder. A query processor process gets RPC clients instead, when it
+//! starts; no caller knows which it has.
 
 pub(crate) mod advisory;
 mod catalogs;
@@ -192,7 +194,8 @@ impl Services {
         self.shared.notifications.forget(process_id);
     }
 
-    /// Reads all system rows whose keys begin with `start` into memory. Use it only for small ranges.
+    /// Reads all system rows whose keys begin with `start` into memory. Use it only for small
+    /// ranges.
     pub fn rows_with_prefix(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
         let end = prefix_end(&start).expect("not the last key");
         let request = ScanRequest {

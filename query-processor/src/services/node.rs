@@ -84,8 +84,8 @@ pub trait NodeView: Send + Sync {
         ClusterVersion::LATEST
     }
 
-    /// Whether other nodes commit too. Then local storage may lack commits that they have acknowledged, and a new
-    /// transaction waits for those.
+    /// Whether other nodes commit too. Then local storage may lack commits that they have
+    /// acknowledged, and a new transaction waits for those.
     fn others_commit(&self) -> bool {
         false
     }
@@ -96,7 +96,8 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// Whether sessions must wait before they commit writes, because all standbys lag by more than the RPO limit.
+    /// Whether sessions must wait before they commit writes, because all standbys lag by more than
+    /// the RPO limit.
     fn commits_are_paused(&self) -> bool {
         false
     }
@@ -119,7 +120,8 @@ pub trait NodeView: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Schedules the rows under these prefixes for deletion, once the watermark has passed the transaction that dropped them.
+    /// Schedules the rows under these prefixes for deletion, once the watermark has passed the
+    /// transaction that dropped them.
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>);
 }
 

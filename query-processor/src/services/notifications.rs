@@ -1,16 +1,18 @@
 //! LISTEN and NOTIFY.
 //!
-//! A transaction commits its notifications as one system row, so they exist exactly if it committed, and reach every node.
+//! A transaction commits its notifications as one system row, so they exist exactly if it
+//! committed, and reach every node.
 //!
 //! ```text
 //! NOTIFY ──▶ transaction ──COMMIT──▶ journal ──▶ storage of each node ──pump──▶ mailboxes ──▶ clients, between transactions
 //! ```
 //!
-//! The *pump* delivers new rows in commit order, up to the watermark. A single node runs it after each commit with notifications.
-//! In a cluster it also runs every [`POLL`] while a session listens, over the rows of the last [`WINDOW`].
+//! The *pump* delivers new rows in commit order, up to the watermark. A single node runs it after
+//! each commit with notifications. In a cluster it also runs every [`POLL`] while a session
+//! listens, over the rows of the last [`WINDOW`].
 //!
-//! Rows are deleted after [`KEPT`]. A node that is partitioned for longer may miss some; its sessions cannot begin transactions
-//! during that time either.
+//! Rows are deleted after [`KEPT`]. A node that is partitioned for longer may miss some; its
+//! sessions cannot begin transactions during that time either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -218,7 +220,8 @@ pub trait NotificationService: Send + Sync {
 
     fn channels(&self, mailbox: &Mailbox) -> Vec<String>;
 
-    /// Applies LISTEN and UNLISTEN just before their transaction commits; returns the previous channels.
+    /// Applies LISTEN and UNLISTEN just before their transaction commits; returns the previous
+    /// channels.
     fn change(
         self: Arc<Self>,
         services: &Arc<Services>,

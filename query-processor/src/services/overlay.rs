@@ -1,4 +1,5 @@
-//! Merges a storage scan with writes that are not in storage yet: a transaction's own, or those of a large transaction.
+//! Merges a storage scan with writes that are not in storage yet: a transaction's own, or those of
+//! a large transaction.
 
 use std::cmp::Ordering;
 

@@ -85,7 +85,8 @@ impl Services {
         self.storage.catalog_changed_at() > catalog.access_version()
     }
 
-    /// Brings the privileges in the catalog of a transaction up to date. `age` is that of its snapshot.
+    /// Brings the privileges in the catalog of a transaction up to date. `age` is that of its
+    /// snapshot.
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
         if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;

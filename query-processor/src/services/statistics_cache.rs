@@ -5,8 +5,8 @@
 //!                   index 2:  relation OID (4)  →  stamp (8)
 //! ```
 //!
-//! Every [`AGE`] the node compares the stamps and evicts what another node has analyzed since. The *epoch* counts such changes and
-//! invalidates cached plans.
+//! Every [`AGE`] the node compares the stamps and evicts what another node has analyzed since. The
+//! *epoch* counts such changes and invalidates cached plans.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

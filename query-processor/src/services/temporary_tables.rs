@@ -5,8 +5,9 @@
 //! SEQUENCE_TABLE:  2, range (2 bytes)  →  node (4) │ its incarnation (8)
 //! ```
 //!
-//! Temporary tables are stored like others, but the shared catalog does not list them. A node reserves a range of ids before it
-//! creates its first one. Sessions end with their node, so all rows in the range of an earlier incarnation are garbage.
+//! Temporary tables are stored like others, but the shared catalog does not list them. A node
+//! reserves a range of ids before it creates its first one. Sessions end with their node, so all
+//! rows in the range of an earlier incarnation are garbage.
 
 use std::ops::Range;
 

@@ -316,7 +316,8 @@ impl Block {
         Ok(())
     }
 
-    /// Rolls back to a savepoint, which remains. Returns its mark for [`SessionCell::undo_settings`].
+    /// Rolls back to a savepoint, which remains. Returns its mark for
+    /// [`SessionCell::undo_settings`].
     pub fn roll_back_to(&mut self, name: &str) -> SqlResult<usize> {
         let position = self.position(name)?;
         self.savepoints.truncate(position + 1);

@@ -1,4 +1,5 @@
-//! Applies evaluated DDL to the session's transaction, and the ON COMMIT actions of temporary tables.
+//! Applies evaluated DDL to the session's transaction, and the ON COMMIT actions of temporary
+//! tables.
 
 use std::sync::Arc;
 

@@ -14,7 +14,8 @@ pub struct ExtendedQueryState {
 }
 
 impl ExtendedQueryState {
-    /// Lets the next message of the same statement reuse the environment; `None` when the statement is over.
+    /// Lets the next message of the same statement reuse the environment; `None` when the statement
+    /// is over.
     pub fn keep_environment(&mut self, environment: Option<Arc<StatementEnvironment>>) {
         self.environment = environment;
     }

@@ -1,4 +1,5 @@
-//! Prepared statements and held cursors as plain data, for a session that moves to another query processor.
+//! Prepared statements and held cursors as plain data, for a session that moves to another query
+//! processor.
 //!
 //! Restoring them reads no catalog and needs no quorum: they keep the parameter and result types
 //! that were described to the client.

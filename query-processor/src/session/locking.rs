@@ -1,4 +1,5 @@
-//! Runs the statements of a locking transaction: a snapshot for each, table locks, waits and restarts.
+//! Runs the statements of a locking transaction: a snapshot for each, table locks, waits and
+//! restarts.
 
 use std::sync::Arc;
 
@@ -56,7 +57,8 @@ pub(super) async fn refresh_snapshot(
     Ok(())
 }
 
-/// Brings the catalog up to the snapshot of a READ COMMITTED transaction, unless that has DDL of its own.
+/// Brings the catalog up to the snapshot of a READ COMMITTED transaction, unless that has DDL of
+/// its own.
 pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
     let Some(mut timestamps) = transaction.timestamps() else { return Ok(()) };
     let (services, latest) = (&session.services, transaction.tau_start());
@@ -74,8 +76,8 @@ pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlRe
     Ok(())
 }
 
-/// Moves a statement that has not run, or was undone, past the commits that it waited for. Returns a new environment if
-/// the catalog has changed.
+/// Moves a statement that has not run, or was undone, past the commits that it waited for. Returns
+/// a new environment if the catalog has changed.
 pub async fn catch_up_statement(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -95,8 +97,9 @@ pub async fn catch_up_statement(
     replace_environment(session, environment).await.map(Some)
 }
 
-/// Moves a REPEATABLE READ or SERIALIZABLE transaction past DDL on a table that it is about to write, which would fail its
-/// COMMIT. `None` if the transaction has written, or has read something that changed.
+/// Moves a REPEATABLE READ or SERIALIZABLE transaction past DDL on a table that it is about to
+/// write, which would fail its COMMIT. `None` if the transaction has written, or has read something
+/// that changed.
 async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,

@@ -3,8 +3,8 @@
 //! [`Session`] only groups the components. An operation on one component is a method of that
 //! component. An operation that spans several, such as [`commit::commit`], is a free function.
 //!
-//! The connection task owns the session. A statement that may be slow runs on a worker thread while that task keeps reading the
-//! socket, so a disconnect cancels it.
+//! The connection task owns the session. A statement that may be slow runs on a worker thread while
+//! that task keeps reading the socket, so a disconnect cancels it.
 
 pub(crate) mod block;
 pub(crate) mod block_state;
@@ -198,7 +198,8 @@ impl Session {
         }
     }
 
-    /// Restarts the memory charge and `statement_timeout`, and reads the connection's settings again.
+    /// Restarts the memory charge and `statement_timeout`, and reads the connection's settings
+    /// again.
     pub fn restart_limits(&mut self) {
         let (timeout, settings) = self
             .cell

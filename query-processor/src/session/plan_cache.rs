@@ -1,8 +1,9 @@
 //! The plan cache of the simple query protocol, with automatic parameterization.
 //!
-//! When a text differs from an earlier one only in its constants, it is planned once with parameters in their place. Only
-//! statements whose best plan is the same for all constants qualify: unique key lookups and short VALUES lists. Any error before
-//! execution falls back to normal parsing, so that error positions refer to the client's text.
+//! When a text differs from an earlier one only in its constants, it is planned once with
+//! parameters in their place. Only statements whose best plan is the same for all constants
+//! qualify: unique key lookups and short VALUES lists. Any error before execution falls back to
+//! normal parsing, so that error positions refer to the client's text.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -128,8 +128,8 @@ impl Portals {
         });
     }
 
-    /// Closes all portals except WITH HOLD cursors. A rollback also closes the WITH HOLD cursors that
-    /// the transaction itself has declared.
+    /// Closes all portals except WITH HOLD cursors. A rollback also closes the WITH HOLD cursors
+    /// that the transaction itself has declared.
     pub fn end_transaction(&mut self, committed: bool, cell: &SessionCell) {
         self.retain(|name, portal| match &mut portal.buffer {
             Some(buffer) if buffer.hold && (committed || buffer.committed) => {

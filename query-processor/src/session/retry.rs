@@ -4,8 +4,9 @@
 //!   Query ──▶ run ──▶ commit ──▶ 40001 ──▶ discard the unsent response ──▶ run …
 //! ```
 //!
-//! A query string, or a single statement before Sync, is a whole transaction, so the client cannot notice the retry. Statements with
-//! non-transactional effects run only once, and an unknown outcome is never retried.
+//! A query string, or a single statement before Sync, is a whole transaction, so the client cannot
+//! notice the retry. Statements with non-transactional effects run only once, and an unknown
+//! outcome is never retried.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -115,7 +115,8 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
     Ok(())
 }
 
-/// Builds an environment in the open transaction. `is_first` means that the snapshot was just taken.
+/// Builds an environment in the open transaction. `is_first` means that the snapshot was just
+/// taken.
 fn new_environment(
     session: &mut Session,
     is_first: bool,
@@ -171,7 +172,8 @@ pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
         && transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start())
 }
 
-/// Declares that the client's statement uses no relation, so a function that it calls may replace the catalog.
+/// Declares that the client's statement uses no relation, so a function that it calls may replace
+/// the catalog.
 pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironment) {
     environment.catalog_pin.set_free(!functions.is_active());
 }

@@ -10,8 +10,8 @@
 //! | `quorate.max_staleness`, in a read-only transaction | the local watermark, unless that is too old |
 //! | `AS OF SYSTEM TIME '-5s'` | exactly that time; waits until local storage has reached it |
 //!
-//! Privileges are the newest that this node knows. A commit that changes them is acknowledged only after every reachable
-//! node has applied it, so these reads need not wait to learn of a REVOKE.
+//! Privileges are the newest that this node knows. A commit that changes them is acknowledged only
+//! after every reachable node has applied it, so these reads need not wait to learn of a REVOKE.
 
 use std::sync::Arc;
 use std::time::Duration;

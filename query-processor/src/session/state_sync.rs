@@ -1,4 +1,5 @@
-//! Reports changes of the session state to the node, so that an idle session survives its query processor process.
+//! Reports changes of the session state to the node, so that an idle session survives its query
+//! processor process.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,6 +1,7 @@
 //! The statement log: `log_statement`, `log_min_duration_statement` and related parameters.
 //!
-//! Bind parameters are never logged, and a text that may hold a secret is logged without its constants.
+//! Bind parameters are never logged, and a text that may hold a secret is logged without its
+//! constants.
 
 use std::time::Instant;
 
@@ -15,7 +16,8 @@ use crate::settings::ConnectionSettings;
 use crate::settings::logging::StatementClass;
 use crate::statistics::activity::LiveSession;
 
-/// Words that mark a statement whose constants may be secrets, also inside a function body or a misspelled statement.
+/// Words that mark a statement whose constants may be secrets, also inside a function body or a
+/// misspelled statement.
 const SENSITIVE_WORDS: [&str; 7] =
     ["passw", "secret", "crypt", "create role", "alter role", "create user", "alter user"];
 

@@ -78,7 +78,8 @@ impl Poller<'_> {
     }
 }
 
-/// Makes writers of the locked tables wait, and advances the snapshot past their last commit if possible.
+/// Makes writers of the locked tables wait, and advances the snapshot past their last commit if
+/// possible.
 pub async fn lease_tables(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -161,13 +162,15 @@ fn can_restart(
         && !portals.has_running()
 }
 
-/// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it leases its tables.
+/// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it
+/// leases its tables.
 pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
     transaction.is_locking()
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
 }
 
-/// Adds the table-level checks to a commit, and waits until no other transaction has leased its tables.
+/// Adds the table-level checks to a commit, and waits until no other transaction has leased its
+/// tables.
 pub async fn order_against_ddl(
     session: &mut Session,
     transaction: &Transaction,
@@ -210,7 +213,8 @@ pub fn note_refusal(
     )
 }
 
-/// Whether another transaction has leased a table of the commit, or an online rewrite is about to replace one.
+/// Whether another transaction has leased a table of the commit, or an online rewrite is about to
+/// replace one.
 fn must_wait(
     services: &Services,
     catalog: &Catalog,

@@ -226,7 +226,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
             .map(|zone| zone.name().to_owned())
             .map_err(|_| invalid(setting, value)),
         "application_name" | "cluster_name" => {
-            // PostgreSQL keeps printable ASCII and shows the rest as hexadecimal escapes, 63 bytes in all.
+            // PostgreSQL keeps printable ASCII and shows the rest as hexadecimal escapes, 63 bytes
+            // in all.
             let mut kept = String::new();
             for byte in value.bytes().take(63) {
                 match byte {

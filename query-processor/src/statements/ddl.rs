@@ -98,7 +98,8 @@ async fn read_only_ddl_error(session: &mut Session, statement: &Statement) -> Sq
     crate::transaction::read_only_error(&tag)
 }
 
-/// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on rows.
+/// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on
+/// rows.
 async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResult<PlannedDdl> {
     loop {
         let environment = statement_environment(session).await?;
@@ -148,7 +149,8 @@ fn check_database_ddl(session: &Session, statement: &Statement) -> SqlResult<()>
     Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
 }
 
-/// A deferred check names its row by key, so it would not find the row in a rewritten or dropped table.
+/// A deferred check names its row by key, so it would not find the row in a rewritten or dropped
+/// table.
 fn require_no_pending_checks(
     environment: &StatementEnvironment,
     effects: &DdlEffects,

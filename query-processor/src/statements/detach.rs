@@ -1,7 +1,8 @@
 //! `DETACH PARTITION … CONCURRENTLY`, in two transactions.
 //!
-//! The first commits the new definitions without excluding writers. The second waits for the writers of the detached table and
-//! claims it, so that no transaction with the old definitions can commit rows there after the statement has returned.
+//! The first commits the new definitions without excluding writers. The second waits for the
+//! writers of the detached table and claims it, so that no transaction with the old definitions can
+//! commit rows there after the statement has returned.
 
 use std::sync::Arc;
 

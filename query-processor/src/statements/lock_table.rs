@@ -89,7 +89,8 @@ fn check(catalog: &Catalog, role: Oid, relation: &Relation, mode: LockMode) -> S
     }
 }
 
-/// The relations that the statement names, with the partitions of tables and the relations under views.
+/// The relations that the statement names, with the partitions of tables and the relations under
+/// views.
 fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
     let (catalog, user) = (&environment.catalog, environment.role.oid());
     let (mut relations, mut views) = (Vec::new(), BTreeSet::new());

@@ -1,6 +1,7 @@
 //! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
 //!
-//! Storage collects old row versions, orders rows and flushes by itself. So only ANALYZE does work; the others check their input.
+//! Storage collects old row versions, orders rows and flushes by itself. So only ANALYZE does work;
+//! the others check their input.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Online DDL: commits the new index or constraint as not yet valid, creates its job and waits for it.
+//! Online DDL: commits the new index or constraint as not yet valid, creates its job and waits for
+//! it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `SET TRANSACTION SNAPSHOT`: imports the snapshot that `pg_export_snapshot()` has named, on any node.
+//! `SET TRANSACTION SNAPSHOT`: imports the snapshot that `pg_export_snapshot()` has named, on any
+//! node.
 
 use types::{SqlError, SqlResult, sqlstate};
 

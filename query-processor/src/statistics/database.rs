@@ -64,8 +64,9 @@ impl DatabaseCounters {
         }
     }
 
-    /// The columns of `pg_stat_database` from `xact_commit` to `sessions_killed`. There is no buffer pool and no WAL replay
-    /// that cancels queries, so the block counters and `conflicts` are zero.
+    /// The columns of `pg_stat_database` from `xact_commit` to `sessions_killed`. There is no
+    /// buffer pool and no WAL replay that cancels queries, so the block counters and `conflicts`
+    /// are zero.
     pub(super) fn columns(&self) -> Row {
         use Counter::*;
         let load = |counter: Counter| self.0[counter as usize].load(Ordering::Relaxed);

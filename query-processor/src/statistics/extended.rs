@@ -1,4 +1,5 @@
-//! Extended statistics (CREATE STATISTICS): n-distinct, functional dependencies and multi-column MCV lists.
+//! Extended statistics (CREATE STATISTICS): n-distinct, functional dependencies and multi-column
+//! MCV lists.
 //!
 //! Each sampled value is replaced by its rank within its column, and each combination of values by
 //! a group number. The groups of n columns are computed from the groups of n − 1 columns and the
@@ -134,7 +135,8 @@ pub fn gather_expression(
     }
 }
 
-/// The statistics of one object, from a sample of a table with `total` rows; `None` if its target is zero.
+/// The statistics of one object, from a sample of a table with `total` rows; `None` if its target
+/// is zero.
 pub fn gather(
     statistics: &ExtendedStatistics,
     relation: &Relation,

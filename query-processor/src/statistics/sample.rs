@@ -1,4 +1,5 @@
-//! Row sampling and column statistics for ANALYZE: null fraction, n-distinct, MCV list, histogram and correlation.
+//! Row sampling and column statistics for ANALYZE: null fraction, n-distinct, MCV list, histogram
+//! and correlation.
 
 use std::collections::HashMap;
 

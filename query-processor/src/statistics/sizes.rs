@@ -1,8 +1,8 @@
 //! Caches the sizes of large tables for `pg_class`, and for `pg_database_size`, which monitoring
 //! tools call at every scrape.
 //!
-//! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as it took, so polling costs
-//! about 1% of a core per large table. Small tables are always measured.
+//! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as
+//! it took, so polling costs about 1% of a core per large table. Small tables are always measured.
 
 use std::time::{Duration, Instant};
 

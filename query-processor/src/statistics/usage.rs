@@ -1,6 +1,8 @@
-//! Cumulative statistics: `pg_stat_statements`, `pg_stat_database`, `pg_stat_user_tables` and `pg_stat_user_indexes`.
+//! Cumulative statistics: `pg_stat_statements`, `pg_stat_database`, `pg_stat_user_tables` and
+//! `pg_stat_user_indexes`.
 //!
-//! They are kept in memory per node. A query processor process sends its counts to the node periodically.
+//! They are kept in memory per node. A query processor process sends its counts to the node
+//! periodically.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

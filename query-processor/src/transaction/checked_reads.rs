@@ -1,7 +1,7 @@
 //! Reads of a transaction whose snapshot is older than one of its advisory locks.
 //!
-//! Each read is made at the snapshot and at the lock's horizon, and fails with 40001 if the two differ. A scan compares
-//! only the rows that pass its filter, and only as far as it is read.
+//! Each read is made at the snapshot and at the lock's horizon, and fails with 40001 if the two
+//! differ. A scan compares only the rows that pass its filter, and only as far as it is read.
 
 use protocol::Timestamp;
 use protocol::storage::{ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};

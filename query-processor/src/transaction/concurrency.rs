@@ -1,4 +1,5 @@
-//! The effects of `quorate.concurrency` on a transaction: its locks, and under READ COMMITTED its moving snapshot.
+//! The effects of `quorate.concurrency` on a transaction: its locks, and under READ COMMITTED its
+//! moving snapshot.
 
 use std::path::Path;
 
@@ -71,8 +72,8 @@ impl Transaction {
         }
     }
 
-    /// Under READ COMMITTED, moves the snapshot forward to `tau`, which storage has reached. Each move adds work to COMMIT,
-    /// so the snapshot stays if nothing was committed in between.
+    /// Under READ COMMITTED, moves the snapshot forward to `tau`, which storage has reached. Each
+    /// move adds work to COMMIT, so the snapshot stays if nothing was committed in between.
     pub(crate) fn read_up_to(&self, tau: Timestamp) {
         if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
             && self.storage.changed_at() > self.tau_start()
@@ -94,7 +95,8 @@ impl Transaction {
         self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }
 
-    /// Makes the commit fail if another transaction writes to the table from now on. Guards do not conflict with each other.
+    /// Makes the commit fail if another transaction writes to the table from now on. Guards do not
+    /// conflict with each other.
     pub(crate) fn guard_table(&self, table: TableId) {
         if self.is_fresh_table(table) {
             return;
@@ -118,7 +120,8 @@ impl Transaction {
         }
     }
 
-    /// Undoes a statement that will run again, and keeps its locks. `false` if some of its rows were committed ahead.
+    /// Undoes a statement that will run again, and keeps its locks. `false` if some of its rows
+    /// were committed ahead.
     pub(crate) fn undo_for_restart(&self, mark: Mark) -> bool {
         if self.inner.lock().bulk_commits != mark.bulk_commits {
             return false;

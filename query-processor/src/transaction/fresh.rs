@@ -70,7 +70,8 @@ impl Fresh {
         !self.flushed.is_empty()
     }
 
-    /// When the first batch was committed, if any rows of a permanent table or index remain from the batches.
+    /// When the first batch was committed, if any rows of a permanent table or index remain from
+    /// the batches.
     pub fn loaded_since(&self) -> Option<Timestamp> {
         self.reclaim_checks(ConflictClass::Read).next()?;
         self.batches.first().map(|batches| batches.first)
@@ -105,7 +106,8 @@ impl Fresh {
         Some(tau.max(creation.snapshot))
     }
 
-    /// Whether a batch of step `since` or later, at a depth for which `is_wanted` holds, has inserted the row `key`.
+    /// Whether a batch of step `since` or later, at a depth for which `is_wanted` holds, has
+    /// inserted the row `key`.
     pub fn was_written(
         &self,
         storage: &dyn ReadStorage,
@@ -177,7 +179,8 @@ impl Transaction {
         one_per_index(writes).all(|key| inner.fresh.is_created_since(key, handler_position(&inner)))
     }
 
-    /// The request that commits ascending writes to fresh tables and indexes ahead of the transaction.
+    /// The request that commits ascending writes to fresh tables and indexes ahead of the
+    /// transaction.
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;

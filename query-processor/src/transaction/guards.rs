@@ -1,4 +1,5 @@
-//! The ranges that COMMIT checks whatever the isolation level, such as those where exclusion constraints looked for rows.
+//! The ranges that COMMIT checks whatever the isolation level, such as those where exclusion
+//! constraints looked for rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 

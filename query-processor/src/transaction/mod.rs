@@ -1,4 +1,5 @@
-//! An open MVCC transaction: its snapshot, its buffered writes and the conflict checks for its commit.
+//! An open MVCC transaction: its snapshot, its buffered writes and the conflict checks for its
+//! commit.
 //!
 //! Writes stay here until COMMIT, in a [`WriteSet`] that spills to disk. Each statement writes in a
 //! new *step*. It reads the snapshot overlaid with the writes of earlier steps, so that it never
@@ -149,7 +150,8 @@ impl Inner {
         }
     }
 
-    /// Whether `key` was written since the running statement began, at a depth for which `is_wanted` holds.
+    /// Whether `key` was written since the running statement began, at a depth for which
+    /// `is_wanted` holds.
     fn written_since_start(
         &mut self,
         storage: &dyn ReadStorage,
@@ -214,8 +216,8 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Opens a transaction that reads as of `tau_start`, which storage has reached. `long` if more than one statement is
-    /// expected in it.
+    /// Opens a transaction that reads as of `tau_start`, which storage has reached. `long` if more
+    /// than one statement is expected in it.
     pub fn new(
         id: Option<TransactionId>,
         tau_start: Timestamp,
@@ -296,8 +298,8 @@ impl Transaction {
         self.inner.lock().writes.remove_prefix(prefix)
     }
 
-    /// Changes in place the value that the transaction wrote to a system row; `None` if there is none. The change is undone
-    /// only together with that write.
+    /// Changes in place the value that the transaction wrote to a system row; `None` if there is
+    /// none. The change is undone only together with that write.
     pub fn update_written<T>(&self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
         self.inner.lock().writes.update(key, update)
     }
@@ -686,7 +688,8 @@ impl Transaction {
         taken
     }
 
-    /// As [`Transaction::take_deferred`], for SET CONSTRAINTS: a rollback to a savepoint defers the checks again.
+    /// As [`Transaction::take_deferred`], for SET CONSTRAINTS: a rollback to a savepoint defers the
+    /// checks again.
     pub fn take_immediate(&self, wanted: impl Fn(&DeferredCheck) -> bool) -> Vec<DeferredCheck> {
         let mut inner = self.inner.lock();
         let all = std::mem::take(&mut inner.deferred).into_iter().enumerate();

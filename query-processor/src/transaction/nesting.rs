@@ -1,10 +1,12 @@
 //! Statements that a function or trigger runs in the middle of another statement.
 //!
-//! A nested statement sees what its caller has written so far, so it begins a new step. When the caller resumes it must still
-//! read the rows as they were at its first step, and know which ones it has changed: those written since, at its own depth.
+//! A nested statement sees what its caller has written so far, so it begins a new step. When the
+//! caller resumes it must still read the rows as they were at its first step, and know which ones
+//! it has changed: those written since, at its own depth.
 //!
-//! For example, `UPDATE t … FROM u` matches one row twice, and a trigger writes an audit row. Without its frame the UPDATE
-//! would apply the second match to the outdated row, and leave the index entries of the first one behind.
+//! For example, `UPDATE t … FROM u` matches one row twice, and a trigger writes an audit row.
+//! Without its frame the UPDATE would apply the second match to the outdated row, and leave the
+//! index entries of the first one behind.
 
 use std::sync::Arc;
 

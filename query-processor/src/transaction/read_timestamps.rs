@@ -122,7 +122,8 @@ impl ReadTimestamps {
         self.records.spill_if_large(directory)
     }
 
-    /// Records that `key` is read at `since` or later. Returns the timestamp from which it is validated in this class.
+    /// Records that `key` is read at `since` or later. Returns the timestamp from which it is
+    /// validated in this class.
     pub fn note_key(&mut self, key: &Bytes, class: ConflictClass, since: Timestamp) -> Timestamp {
         let class = match self.records.strongest(key).filter(|(known, _)| *known <= class) {
             Some((_, earlier)) if since <= earlier || !self.records_every_claim => return earlier,
@@ -187,7 +188,8 @@ impl ReadTimestamps {
         self.records.count_before(tau) + tables.count()
     }
 
-    /// The tables whose rows must not have changed up to `tau`, by timestamp. Adjudicators check that faster than storage.
+    /// The tables whose rows must not have changed up to `tau`, by timestamp. Adjudicators check
+    /// that faster than storage.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
         let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
@@ -278,7 +280,8 @@ impl ReadTimestamps {
     }
 }
 
-/// Whether a lock that another transaction committed at `at` conflicts with an earlier record among the ascending `keys`.
+/// Whether a lock that another transaction committed at `at` conflicts with an earlier record among
+/// the ascending `keys`.
 fn conflicts_with(
     keys: &[(&Bytes, ConflictClass, Timestamp)],
     lock: &Claim,

@@ -1,4 +1,5 @@
-//! Moves a transaction's snapshot forward after it has waited for a hot key, an advisory lock or a table lock.
+//! Moves a transaction's snapshot forward after it has waited for a hot key, an advisory lock or a
+//! table lock.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,5 @@
-//! Stages, prepares and validates the writes of a large transaction: steps 1 to 3 of [`crate::services::staged`].
+//! Stages, prepares and validates the writes of a large transaction: steps 1 to 3 of
+//! [`crate::services::staged`].
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -25,8 +26,8 @@ use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 
-/// In a cluster, larger commits are staged even if they fit in memory. Votes are valid for a quarter of a second, in which a
-/// link of 100 Mbit/s carries 3 MB.
+/// In a cluster, larger commits are staged even if they fit in memory. Votes are valid for a
+/// quarter of a second, in which a link of 100 Mbit/s carries 3 MB.
 const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
@@ -89,7 +90,8 @@ impl Transaction {
                 && services.node.others_commit()
     }
 
-    /// Takes the writes and locks of user tables out of the transaction and makes them ready to be published. Blocks.
+    /// Takes the writes and locks of user tables out of the transaction and makes them ready to be
+    /// published. Blocks.
     pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
         let claims = {
             let inner = &mut *self.inner.lock();
@@ -273,7 +275,8 @@ impl StagedCommit {
         request.checks.push(decision(state.id));
     }
 
-    /// The writes to temporary tables, which the session must apply once the transaction has committed.
+    /// The writes to temporary tables, which the session must apply once the transaction has
+    /// committed.
     pub fn take_temporary(&mut self) -> Option<Claims> {
         self.temporary.get_mut().take()
     }

@@ -219,7 +219,8 @@ pub fn tuple(
     })
 }
 
-/// The fields of an error in the order PostgreSQL sends them. `text` is the statement that locations point into.
+/// The fields of an error in the order PostgreSQL sends them. `text` is the statement that
+/// locations point into.
 fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
     let fields = error.fields();
     let mut out = vec![

@@ -1,4 +1,5 @@
-//! Definitions as SQL text: `pg_get_indexdef`, `pg_get_constraintdef`, `pg_get_viewdef`, `pg_get_expr`.
+//! Definitions as SQL text: `pg_get_indexdef`, `pg_get_constraintdef`, `pg_get_viewdef`,
+//! `pg_get_expr`.
 
 use std::collections::BTreeSet;
 
@@ -99,7 +100,8 @@ fn column_names(relation: &Relation, numbers: &[AttributeNumber]) -> String {
     numbers.iter().map(|number| column_name(relation, *number)).collect::<Vec<_>>().join(", ")
 }
 
-/// The key of one index column without its options: expressions that are not calls are in parentheses.
+/// The key of one index column without its options: expressions that are not calls are in
+/// parentheses.
 pub fn key(scope: &Scope<'_>, relation: &Relation, column: &IndexColumn, pretty: bool) -> String {
     match &column.key {
         IndexKey::Column(number) => column_name(relation, *number),

@@ -251,7 +251,8 @@ pub struct Relation {
     pub of_type: Oid,
     /// `ALTER INDEX … SET STATISTICS`: index, column number and target.
     pub index_statistics: Vec<(Oid, AttributeNumber, i32)>,
-    /// `DISABLE TRIGGER ALL`: writes to this table neither check foreign keys nor run their actions.
+    /// `DISABLE TRIGGER ALL`: writes to this table neither check foreign keys nor run their
+    /// actions.
     pub foreign_keys_disabled: bool,
     pub index_builds: Vec<crate::bound::IndexBuild>,
 }
@@ -297,7 +298,8 @@ pub struct Column {
     pub modifier: i32,
     pub not_null: bool,
     pub dropped: bool,
-    /// The default or generation expression. All stored expressions have the format of [`crate::bound`].
+    /// The default or generation expression. All stored expressions have the format of
+    /// [`crate::bound`].
     pub default: Option<String>,
     /// The value for rows that were written before the column was added, encoded by
     /// `encoding::spill`.

@@ -11,7 +11,8 @@ use types::{Datum, Oid, Row, oid};
 use crate::descriptor::{Column, Generated, Relation, RelationKind};
 use crate::snapshot::{BOOTSTRAP_ROLE, INFORMATION_SCHEMA, PG_CATALOG, SYS};
 
-/// `name oid kind row-type array-type column:type[/modifier][!]…`, one relation a line; `!` is NOT NULL.
+/// `name oid kind row-type array-type column:type[/modifier][!]…`, one relation a line; `!` is NOT
+/// NULL.
 const PG_CATALOG_COLUMNS: &str = include_str!("facts/pg_catalog.txt");
 const INFORMATION_SCHEMA_COLUMNS: &str = include_str!("facts/information_schema.txt");
 const SYS_COLUMNS: &str = include_str!("facts/sys.txt");

@@ -1,7 +1,8 @@
 //! Table inheritance, and the table hierarchy that it shares with partitioning.
 //!
-//! Only the child stores the link. [`Catalog`] derives each parent's list of children, so a session's temporary table can
-//! inherit from a permanent one. Columns and check constraints correspond by name.
+//! Only the child stores the link. [`Catalog`] derives each parent's list of children, so a
+//! session's temporary table can inherit from a permanent one. Columns and check constraints
+//! correspond by name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

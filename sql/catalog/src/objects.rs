@@ -244,7 +244,8 @@ pub fn type_name(catalog: &Catalog, context: &dyn SystemContext, type_oid: Oid) 
     user_defined_type_name(catalog, &search_path(catalog, context), type_oid)
 }
 
-/// The schema and the name of a user-defined type or a relation's row type; `None` for an array type.
+/// The schema and the name of a user-defined type or a relation's row type; `None` for an array
+/// type.
 pub(crate) fn user_defined_type_parts(catalog: &Catalog, type_oid: Oid) -> Option<(Oid, &str)> {
     match catalog.user_type(type_oid) {
         Some(user_type) => Some((user_type.schema, &user_type.name)),

@@ -347,8 +347,8 @@ pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> S
     }
 }
 
-/// Fails with 42501 unless the role may create schemas in (`C`), make temporary tables in (`T`) or connect to (`c`) the
-/// database.
+/// Fails with 42501 unless the role may create schemas in (`C`), make temporary tables in (`T`) or
+/// connect to (`c`) the database.
 pub fn check_database(
     catalog: &Catalog,
     role: Oid,

@@ -1,6 +1,7 @@
 //! User-defined functions, as overload resolution needs them.
 //!
-//! A definition is built when a call is resolved and belongs to the plan. The body is looked up by OID when it runs.
+//! A definition is built when a call is resolved and belongs to the plan. The body is looked up by
+//! OID when it runs.
 
 use std::sync::Arc;
 
@@ -40,7 +41,8 @@ fn aggregate(
     Some((FunctionBody::Aggregate(body), Arc::new(functions)))
 }
 
-/// The columns of a routine's rows: its output arguments, or the fields of the composite type it returns.
+/// The columns of a routine's rows: its output arguments, or the fields of the composite type it
+/// returns.
 pub fn output_columns(catalog: &Catalog, routine: &Routine) -> Vec<(String, Oid)> {
     let named: Vec<(String, Oid)> = routine
         .outputs()

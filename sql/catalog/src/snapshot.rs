@@ -55,8 +55,8 @@ pub enum DescriptorChange {
     Remove(Oid),
 }
 
-/// All descriptors as of one timestamp, with the system's own relations. The maps that grow with the number of tables, types
-/// and routines are persistent, so a clone shares them.
+/// All descriptors as of one timestamp, with the system's own relations. The maps that grow with
+/// the number of tables, types and routines are persistent, so a clone shares them.
 #[derive(Clone, Default)]
 pub struct Catalog {
     /// The commit timestamp of the newest descriptor. The running transaction's own changes do not

@@ -5,7 +5,8 @@ use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlResult};
 
-/// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since 2000-01-01 UTC.
+/// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since
+/// 2000-01-01 UTC.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SessionActivity {
     pub process_id: i32,
@@ -301,10 +302,12 @@ pub trait SystemContext: EvalContext {
     /// `sys.transaction_id()`: the same id as a UUID.
     fn transaction_id(&self) -> SqlResult<uuid::Uuid>;
 
-    /// Whether the transaction has asked for its id or has written, after which PostgreSQL would have assigned one.
+    /// Whether the transaction has asked for its id or has written, after which PostgreSQL would
+    /// have assigned one.
     fn has_transaction_number(&self) -> bool;
 
-    /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too old.
+    /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too
+    /// old.
     fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>>;
 
     /// With `Some((user, database, queryid))`, implements `pg_stat_statements_reset`, where 0

@@ -1,4 +1,5 @@
-//! Options of columns: `WITH (merge = delta)` in a definition, `ALTER COLUMN ... SET (...)` and `RESET (...)` later.
+//! Options of columns: `WITH (merge = delta)` in a definition, `ALTER COLUMN ... SET (...)` and
+//! `RESET (...)` later.
 
 use catalog::descriptor::MERGE;
 use catalog::{Column, Relation};

@@ -1,6 +1,7 @@
 //! ALTER TYPE … ADD, DROP and ALTER ATTRIBUTE: the fields of composite types.
 //!
-//! A stored value lists its fields by position, so adding or dropping a field rewrites the tables that store such values.
+//! A stored value lists its fields by position, so adding or dropping a field rewrites the tables
+//! that store such values.
 
 use catalog::{Catalog, Descriptor, DescriptorChange, UserType, UserTypeKind};
 use syntax::ast::{AlterTable, AlterTableAction, DropBehavior};

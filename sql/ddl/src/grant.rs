@@ -1,4 +1,5 @@
-//! GRANT and REVOKE on tables, sequences, columns, schemas, databases, types, functions and procedures.
+//! GRANT and REVOKE on tables, sequences, columns, schemas, databases, types, functions and
+//! procedures.
 
 pub(crate) mod acl;
 

@@ -1,7 +1,8 @@
 //! The lock mode of each DDL statement, and the locks and dependencies that follow from it.
 //!
-//! Modes are PostgreSQL's. A statement takes its mode on every existing object that it changes, and a shared lock on
-//! every object that it newly refers to. The query processor turns both into conflict checks; see `docs/using/ddl.md`.
+//! Modes are PostgreSQL's. A statement takes its mode on every existing object that it changes, and
+//! a shared lock on every object that it newly refers to. The query processor turns both into
+//! conflict checks; see `docs/using/ddl.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

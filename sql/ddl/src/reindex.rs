@@ -1,4 +1,5 @@
-//! REINDEX: builds secondary indexes again from the rows. A primary key is the table itself and needs no rebuild.
+//! REINDEX: builds secondary indexes again from the rows. A primary key is the table itself and
+//! needs no rebuild.
 
 use catalog::{IndexState, RelationKind};
 use syntax::ast::{ObjectType, Reindex};

@@ -146,7 +146,8 @@ impl RowCopier {
         target.exclusions.is_empty()
     }
 
-    /// Checks rows and gives `sink` the pairs that [`RowCopier::insert`] would write. The caller finds duplicate keys.
+    /// Checks rows and gives `sink` the pairs that [`RowCopier::insert`] would write. The caller
+    /// finds duplicate keys.
     pub fn encode(&self, rows: Vec<CopiedRow>, sink: PairSink<'_>) -> SqlResult<()> {
         self.each(rows, |writer, id, mut row| {
             writer.complete(&mut row)?;

@@ -34,9 +34,10 @@ pub struct ReadRequest {
 
 /// A transaction as its statements see it.
 ///
-/// Reads see the snapshot plus what *earlier statements* of the transaction wrote; only the `latest` variants also see
-/// what this statement has written so far, as uniqueness checks must. If the statement fails, the caller drops the
-/// statement's writes and checks; the executor need not undo anything.
+/// Reads see the snapshot plus what *earlier statements* of the transaction wrote; only the
+/// `latest` variants also see what this statement has written so far, as uniqueness checks must. If
+/// the statement fails, the caller drops the statement's writes and checks; the executor need not
+/// undo anything.
 pub trait Environment: EvalContext {
     /// Returns the base type of a domain, and any other type unchanged.
     fn base_type(&self, type_oid: types::Oid) -> types::Oid {
@@ -61,7 +62,8 @@ pub trait Environment: EvalContext {
         false
     }
 
-    /// A hint that [`Environment::get_latest`] will be asked for these keys, which probably do not exist.
+    /// A hint that [`Environment::get_latest`] will be asked for these keys, which probably do not
+    /// exist.
     fn prefetch(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
         Ok(())
     }

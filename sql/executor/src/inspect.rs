@@ -63,8 +63,8 @@ pub fn mark_columns(expression: &Expr, used: &mut [bool]) {
     });
 }
 
-/// Whether an expression calls a volatile user-defined function outside its subqueries. Such a function sees the rows that
-/// its statement has written so far.
+/// Whether an expression calls a volatile user-defined function outside its subqueries. Such a
+/// function sees the rows that its statement has written so far.
 pub fn calls_volatile_routine(expression: &Expr) -> bool {
     planner::walk::any(expression, &|part| {
         let function = match part {

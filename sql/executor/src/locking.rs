@@ -58,14 +58,16 @@ pub trait Locks {
     /// the statement.
     fn note_entry_read(&self, key: &Bytes);
 
-    /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may now differ.
+    /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may
+    /// now differ.
     fn refresh_latest(&self) -> SqlResult<bool>;
 
     /// Waits for transactions that are inserting or deleting a unique key, and returns its value.
     /// An absent key stays locked.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
-    /// Runs `search`, which writes nothing. If it returns true, the locks that it took are released.
+    /// Runs `search`, which writes nothing. If it returns true, the locks that it took are
+    /// released.
     fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()>;
 
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.

@@ -1,7 +1,8 @@
 //! `xmin`: a number that changes whenever another transaction writes the row.
 //!
-//! A transaction stamps the rows that it writes. The stamp is no transaction id, and has no order. Rows without a stamp, and
-//! rows with delta counters, which storage changes in place, use a hash of their bytes.
+//! A transaction stamps the rows that it writes. The stamp is no transaction id, and has no order.
+//! Rows without a stamp, and rows with delta counters, which storage changes in place, use a hash
+//! of their bytes.
 
 use bytes::Bytes;
 use encoding::RowView;
@@ -28,7 +29,8 @@ pub fn xmin(codec: &RowCodec, row: &RowView<'_>) -> Datum {
     Datum::Oid(stamp.unwrap_or_else(|| stamp_of(&row.parts().concat())))
 }
 
-/// The system columns of a stored row, in the order of [`planner::logical::SYSTEM_COLUMNS`]; `xmax` is 0.
+/// The system columns of a stored row, in the order of [`planner::logical::SYSTEM_COLUMNS`]; `xmax`
+/// is 0.
 pub fn system_values(codec: &RowCodec, key: &Bytes, value: &[u8]) -> SqlResult<[Datum; 4]> {
     let xmin = xmin(codec, &RowView::new(value)?);
     Ok([Datum::Bytea(key[..].into()), Datum::Oid(codec.relation().oid), xmin, Datum::Oid(0)])

@@ -310,7 +310,8 @@ impl RowCodec {
         Ok(entries)
     }
 
-    /// The entry of a row in a secondary index that is not inverted, given the values of the index's columns.
+    /// The entry of a row in a secondary index that is not inverted, given the values of the
+    /// index's columns.
     pub fn index_entry(
         &self,
         position: usize,

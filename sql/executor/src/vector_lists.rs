@@ -1,4 +1,5 @@
-//! Approximate indexes on vectors: every row is in the list of the centre that is nearest to its vector.
+//! Approximate indexes on vectors: every row is in the list of the centre that is nearest to its
+//! vector.
 //!
 //! ```text
 //! centre  prefix(table, n) ‖ 0 ‖ list (4 bytes)            → its numbers, 4 bytes each, little-endian

@@ -1,5 +1,5 @@
-//! Choosing among several functions or operators of one name: exact matches, preferred types, the category of unknown
-//! literals. The rules are those of chapter 10 of PostgreSQL's manual.
+//! Choosing among several functions or operators of one name: exact matches, preferred types, the
+//! category of unknown literals. The rules are those of chapter 10 of PostgreSQL's manual.
 
 use types::{Oid, oid};
 
@@ -76,8 +76,9 @@ pub fn select(
     fitting.next().is_none().then_some(only)
 }
 
-/// Chooses a category for each unknown literal (strings win, otherwise all candidates must agree) and keeps the
-/// candidates that have it, preferred types first. `None` if a category cannot be chosen or nothing would be left.
+/// Chooses a category for each unknown literal (strings win, otherwise all candidates must agree)
+/// and keeps the candidates that have it, preferred types first. `None` if a category cannot be
+/// chosen or nothing would be left.
 fn by_category_of_unknowns(
     types: &dyn TypeCatalog,
     bases: &[Oid],

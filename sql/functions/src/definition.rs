@@ -36,8 +36,9 @@ pub type ScalarFn = fn(&dyn EvalContext, &[Datum]) -> SqlResult<Datum>;
 pub type SetFn =
     fn(&dyn EvalContext, &[Datum], &mut dyn FnMut(Row) -> SqlResult<bool>) -> SqlResult<()>;
 
-/// A scalar function whose result depends on the *types* of its arguments too (polymorphic ones such as `format`,
-/// `array_append`, `pg_typeof`, `to_json`): it gets the argument types and the resolved result type.
+/// A scalar function whose result depends on the *types* of its arguments too (polymorphic ones
+/// such as `format`, `array_append`, `pg_typeof`, `to_json`): it gets the argument types and the
+/// resolved result type.
 pub type TypedScalarFn = fn(&dyn EvalContext, &[Datum], &[Oid], Oid) -> SqlResult<Datum>;
 
 /// How a function is computed.
@@ -265,8 +266,8 @@ pub struct AggregateDef {
     pub start: fn(&[Oid]) -> Box<dyn Accumulator>,
     /// Rows in which an argument is NULL are skipped.
     pub skips_null: bool,
-    /// Direct arguments come first (`percentile_cont(0.5) WITHIN GROUP (ORDER BY x)`): 'n' normal, 'o' ordered set,
-    /// 'h' hypothetical set.
+    /// Direct arguments come first (`percentile_cont(0.5) WITHIN GROUP (ORDER BY x)`): 'n' normal,
+    /// 'o' ordered set, 'h' hypothetical set.
     pub kind: char,
 }
 

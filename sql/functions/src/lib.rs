@@ -1,4 +1,5 @@
-//! PostgreSQL's functions, operators, casts and aggregates as tables of data, and the rules that choose among them.
+//! PostgreSQL's functions, operators, casts and aggregates as tables of data, and the rules that
+//! choose among them.
 //!
 //! [`definition`] has the entry types, and [`tables`] the entries, in one module per subject.
 //! [`context`] is a function's interface to its session. [`resolve`] performs overload resolution,

@@ -49,7 +49,8 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut shapes = write();
         shapes.by_number.remove(&self.number);
-        // Another session may have registered the shape under a new number while this waited for the lock.
+        // Another session may have registered the shape under a new number while this waited for
+        // the lock.
         if shapes.numbers.get(&self.shape).is_some_and(|(number, _)| *number == self.number) {
             shapes.numbers.remove(&self.shape);
         }

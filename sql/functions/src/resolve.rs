@@ -143,8 +143,8 @@ pub struct ResolvedFunction {
     pub definition: FunctionRef,
     /// For each argument (before packing): where it comes from.
     pub sources: Vec<ArgumentSource>,
-    /// For each of `sources`: the type to coerce it to. `oid::ANY` is never among them: such an argument keeps its type,
-    /// an unknown literal becomes text.
+    /// For each of `sources`: the type to coerce it to. `oid::ANY` is never among them: such an
+    /// argument keeps its type, an unknown literal becomes text.
     pub argument_types: Vec<Oid>,
     /// The arguments from this index on are packed into one array of this element type. `None` for
     /// VARIADIC "any", which takes them separately.
@@ -183,7 +183,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The declared types of the arguments that the call gives, in the order in which it gives them.
+    /// The declared types of the arguments that the call gives, in the order in which it gives
+    /// them.
     fn in_call_order(&self) -> Vec<Oid> {
         let given =
             self.sources.iter().zip(&self.declared).filter_map(|(source, declared)| match source {

@@ -108,7 +108,8 @@ pub fn name_of(types: &dyn TypeCatalog, type_oid: Oid) -> String {
 /// The base type of a domain, following nested domains. Any other type is returned unchanged.
 pub fn base_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     let mut current = type_oid;
-    // Domains over domains cannot be circular; the bound only keeps a broken catalog from hanging a session.
+    // Domains over domains cannot be circular; the bound only keeps a broken catalog from hanging a
+    // session.
     for _ in 0..1_000_000 {
         match types.facts(current) {
             Some(facts) if facts.kind == TypeKind::Domain && facts.base != 0 => {

@@ -1,4 +1,5 @@
-//! The operator classes of approximate indexes on vectors (`USING ivfflat`, `USING hnsw`), as pgvector names them.
+//! The operator classes of approximate indexes on vectors (`USING ivfflat`, `USING hnsw`), as
+//! pgvector names them.
 
 use types::Oid;
 

@@ -1,5 +1,5 @@
-//! `Clone` for the recursive trees. Unlike derived implementations these check the statement's limits: a copy can be deep,
-//! and nested rewrites that each copy their operand grow exponentially.
+//! `Clone` for the recursive trees. Unlike derived implementations these check the statement's
+//! limits: a copy can be deep, and nested rewrites that each copy their operand grow exponentially.
 
 use crate::expression::Expr;
 use crate::logical::Logical;

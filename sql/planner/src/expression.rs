@@ -117,7 +117,8 @@ pub enum Expr {
         pairs: Vec<(Expr, Expr)>,
     },
     SubPlan(Box<SubPlan>),
-    /// Evaluates `value` once into an execution parameter that `body` reads (the operand of CASE, of BETWEEN SYMMETRIC).
+    /// Evaluates `value` once into an execution parameter that `body` reads (the operand of CASE,
+    /// of BETWEEN SYMMETRIC).
     Let {
         slot: ExecParameter,
         value: Box<Expr>,

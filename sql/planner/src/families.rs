@@ -1,9 +1,11 @@
-//! Type families: the one definition of equality and order that indexes, partitions, joins and proofs rely on.
+//! Type families: the one definition of equality and order that indexes, partitions, joins and
+//! proofs rely on.
 //!
-//! Within a family, the built-in comparison operators agree with [`Family::compare`], equality is transitive, and equal
-//! values hash alike. None of this holds across families: `'a'` and `'a '` are different `varchar` values that equal one
-//! `char(n)`, and two timestamps around a daylight saving gap equal one `timestamptz`. So a rewrite either stays within
-//! a family, or first converts one operand as the operator would, with [`converted`].
+//! Within a family, the built-in comparison operators agree with [`Family::compare`], equality is
+//! transitive, and equal values hash alike. None of this holds across families: `'a'` and `'a '`
+//! are different `varchar` values that equal one `char(n)`, and two timestamps around a daylight
+//! saving gap equal one `timestamptz`. So a rewrite either stays within a family, or first converts
+//! one operand as the operator would, with [`converted`].
 
 use std::cmp::Ordering;
 
@@ -48,7 +50,8 @@ impl Family {
         }
     }
 
-    /// The family in which a comparison operator compares. `None` if it is user-defined or spans two families.
+    /// The family in which a comparison operator compares. `None` if it is user-defined or spans
+    /// two families.
     pub fn of_operator(function: &FunctionDef) -> Option<Family> {
         let &[left, right] = &*function.arguments else { return None };
         let family = Family::of(left);
@@ -72,7 +75,8 @@ impl Family {
 
 /// Whether a cast leaves the value, its equality and its order as they are.
 ///
-/// Only `char(n)` itself ignores trailing blanks in sorts, hash tables and index keys; a domain over it does not.
+/// Only `char(n)` itself ignores trailing blanks in sorts, hash tables and index keys; a domain
+/// over it does not.
 pub fn keeps_comparisons(cast: &Cast) -> bool {
     let is_padded = |ty: SqlType| Family::of(ty.oid) == Family::Padded;
     matches!(cast.path, CastPath::Relabel { .. })
@@ -102,7 +106,8 @@ pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
     Some(Expr::Cast(Box::new(Cast { operand, path, ty, explicit: false, location: 0 })))
 }
 
-/// The operands of a built-in comparison as values of one type, which can be hashed, sorted and grouped.
+/// The operands of a built-in comparison as values of one type, which can be hashed, sorted and
+/// grouped.
 pub fn as_one_type(left: &Expr, right: &Expr) -> Option<(Expr, Expr)> {
     let ty = common_type(type_of(left).oid, type_of(right).oid)?;
     Some((converted(left, ty)?, converted(right, ty)?))
@@ -122,7 +127,8 @@ pub fn equality(ty: Oid) -> Option<&'static FunctionDef> {
     tables::function(operators.iter().find(|one| one.left == ty && one.right == ty)?.function)
 }
 
-/// Whether the value may be a row. `IS NULL` then tests its fields, which indexes and partitions do not.
+/// Whether the value may be a row. `IS NULL` then tests its fields, which indexes and partitions do
+/// not.
 pub fn is_composite(types: &dyn TypeCatalog, value: &Expr) -> bool {
     let ty = base_type(types, type_of(value).oid);
     ty == oid::RECORD || types.facts(ty).is_none_or(|facts| facts.kind == TypeKind::Composite)

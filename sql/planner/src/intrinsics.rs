@@ -141,8 +141,8 @@ fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         .map(Datum::TimestampTz)
 }
 
-/// Around a change of the zone's offset, local times are not in the order of their instants. So the bound takes the least
-/// or the greatest offset of the surrounding days.
+/// Around a change of the zone's offset, local times are not in the order of their instants. So the
+/// bound takes the least or the greatest offset of the surrounding days.
 fn local_bound(session: &dyn EvalContext, arguments: &[Datum]) -> Option<i64> {
     let instant = match arguments[0] {
         Datum::TimestampTz(instant) if instant != i64::MIN && instant != i64::MAX => instant,

@@ -1,7 +1,8 @@
 //! From syntax tree to physical plan: name and type resolution, rewriting, costs.
 //!
-//! The result is a [`plan::Plan`]: a tree of operators over typed expressions that the executor runs without asking the
-//! catalog again. Plans are immutable and shared between executions and sessions.
+//! The result is a [`plan::Plan`]: a tree of operators over typed expressions that the executor
+//! runs without asking the catalog again. Plans are immutable and shared between executions and
+//! sessions.
 //!
 //! ```text
 //! syntax tree ── bind ──▶ logical tree ── fold, sublinks, push, postpone ──▶ logical tree ── physical, joins, access ──▶ plan
@@ -48,7 +49,8 @@ pub struct PlanOptions<'a> {
     pub fills: bool,
     /// The statement is internal and bypasses row-level security.
     pub ignores_policies: bool,
-    /// The statement was generated from a bound definition, whose names were checked when it was stored.
+    /// The statement was generated from a bound definition, whose names were checked when it was
+    /// stored.
     pub is_stored: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
@@ -94,8 +96,8 @@ pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::
     bind::target::bind_write_target(&mut Binder::new(catalog), &relation)
 }
 
-/// Binds a stored expression (a check, a default, an index key) over the full row of a relation. With
-/// `target`, the result is coerced as for an assignment. Errors carry no position.
+/// Binds a stored expression (a check, a default, an index key) over the full row of a relation.
+/// With `target`, the result is coerced as for an assignment. Errors carry no position.
 pub fn bind_expression_for_relation(
     relation: &Arc<Relation>,
     sql: &str,

@@ -49,7 +49,8 @@ pub enum Sensitivity {
     None,
     /// A parameter bounds a range, filters or limits rows, or determines their order.
     Possible,
-    /// The generic plan reads many rows only to filter them by a parameter, or expects far too few rows for this value.
+    /// The generic plan reads many rows only to filter them by a parameter, or expects far too few
+    /// rows for this value.
     High,
 }
 
@@ -112,7 +113,8 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if has_choice || has_scan && has_function { found } else { Dependence::default() }
 }
 
-/// Whether two plans of one statement have the same operators, and search the same indexes by the same columns.
+/// Whether two plans of one statement have the same operators, and search the same indexes by the
+/// same columns.
 pub fn is_alike(one: &Statement, other: &Statement) -> bool {
     shape(one) == shape(other)
 }
@@ -182,7 +184,8 @@ fn first_parameter(expr: &Expr) -> Option<usize> {
     found
 }
 
-/// Visits the nodes of a statement and its subqueries, each with the expressions whose values the planner could use.
+/// Visits the nodes of a statement and its subqueries, each with the expressions whose values the
+/// planner could use.
 fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
     for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
         visit_node(plan, visit);

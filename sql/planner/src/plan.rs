@@ -1,6 +1,7 @@
 //! Physical plans: what the executor runs.
 //!
-//! Each node yields rows; an expression of a node sees its input's row (joins: left columns, then right columns).
+//! Each node yields rows; an expression of a node sees its input's row (joins: left columns, then
+//! right columns).
 
 use std::sync::Arc;
 
@@ -107,9 +108,11 @@ pub enum Operator {
         input: Box<Plan>,
         keys: Vec<Expr>,
     },
-    /// Rows: group keys, then aggregates; then, with several grouping sets, the GROUPING() bit mask (int4) last.
+    /// Rows: group keys, then aggregates; then, with several grouping sets, the GROUPING() bit mask
+    /// (int4) last.
     Aggregate(Box<AggregateNode>),
-    /// Rows: the input's columns, then the calls' results. The input is sorted by partition, then order.
+    /// Rows: the input's columns, then the calls' results. The input is sorted by partition, then
+    /// order.
     Window {
         input: Box<Plan>,
         partition: Vec<Expr>,
@@ -146,7 +149,8 @@ pub enum Operator {
     WorkingTable {
         id: usize,
     },
-    /// A WITH query used more than once, or MATERIALIZED: computed once per statement, on first use. The plan is in [`Statement::ctes`].
+    /// A WITH query used more than once, or MATERIALIZED: computed once per statement, on first
+    /// use. The plan is in [`Statement::ctes`].
     CteScan {
         id: usize,
     },
@@ -231,7 +235,8 @@ pub struct Scan {
     pub relation: Arc<Relation>,
     /// The table's alias, if it differs from its name. Only EXPLAIN uses it.
     pub alias: Option<String>,
-    /// Position in `relation.indexes`; `None` reads the rows in storage order (which is the primary key's order, if there is one).
+    /// Position in `relation.indexes`; `None` reads the rows in storage order (which is the primary
+    /// key's order, if there is one).
     pub index: Option<usize>,
     /// The index entry has all needed columns, so the row is not fetched.
     pub index_only: bool,
@@ -652,7 +657,8 @@ pub struct IncomingKey {
     pub child_columns: Vec<usize>,
     /// Positions in the target's row.
     pub columns: Vec<usize>,
-    /// An index of the child that starts with these columns (position in `child.indexes`), if there is one.
+    /// An index of the child that starts with these columns (position in `child.indexes`), if there
+    /// is one.
     pub child_index: Option<usize>,
 }
 
@@ -718,7 +724,8 @@ pub struct Delete {
 #[derive(Clone)]
 pub struct Merge {
     pub target: Target,
-    /// Yields target's old full row (NULLs if not matched), its row key (NULL if not matched), then the source's columns.
+    /// Yields target's old full row (NULLs if not matched), its row key (NULL if not matched), then
+    /// the source's columns.
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,

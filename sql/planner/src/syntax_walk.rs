@@ -250,7 +250,8 @@ fn ctes(with: &mut Option<With>, visit: Visit<'_>) {
     }
 }
 
-/// Visits a query, INSERT, UPDATE or DELETE, except for subscripts of assigned columns. Other statements are skipped.
+/// Visits a query, INSERT, UPDATE or DELETE, except for subscripts of assigned columns. Other
+/// statements are skipped.
 pub fn statement(whole: &mut Statement, visit: Visit<'_>) {
     limits::check();
     let (with, from, filter, returning) = match whole {

@@ -1,6 +1,7 @@
 //! Golden tests: queries with the plan or the error they must give.
 //!
-//! A file holds blocks `query`, a line `----`, the expected lines, and an empty line. `UPDATE_GOLDEN=1` rewrites them.
+//! A file holds blocks `query`, a line `----`, the expected lines, and an empty line.
+//! `UPDATE_GOLDEN=1` rewrites them.
 
 mod fake;
 

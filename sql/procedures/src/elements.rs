@@ -1,4 +1,5 @@
-//! Assignment to a part of a variable: a field, an element or slice of an array, or a path in a `jsonb`.
+//! Assignment to a part of a variable: a field, an element or slice of an array, or a path in a
+//! `jsonb`.
 
 use std::sync::Arc;
 

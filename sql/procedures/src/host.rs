@@ -58,7 +58,8 @@ pub struct NewCursor {
     pub tables: Vec<Oid>,
 }
 
-/// An expression that reads no table and calls no user-defined function, so it needs no statement of its own.
+/// An expression that reads no table and calls no user-defined function, so it needs no statement
+/// of its own.
 pub trait Expression {
     /// The positions of the bindings that it reads.
     fn inputs(&self) -> Vec<usize>;
@@ -88,7 +89,8 @@ pub trait Host {
         self.execute(sql, variables, limit).map(|(_, rows)| rows)
     }
 
-    /// Prepares `SELECT expression` for variables of these types; `None` if it must run as a statement.
+    /// Prepares `SELECT expression` for variables of these types; `None` if it must run as a
+    /// statement.
     fn prepare(
         &self,
         sql: &str,

@@ -145,7 +145,8 @@ impl Interpreter<'_> {
         )
     }
 
-    /// Every variable in scope; later ones hide earlier ones of the same name. The arguments come first, as `$1`, `$2` ….
+    /// Every variable in scope; later ones hide earlier ones of the same name. The arguments come
+    /// first, as `$1`, `$2` ….
     pub(crate) fn slots(&self) -> Vec<Slot> {
         limits::check();
         let mut slots: Vec<Slot> =

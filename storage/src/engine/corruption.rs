@@ -1,7 +1,8 @@
 //! Detects and remembers corruption of the disk engine's files.
 //!
-//! The first corrupt block that any reader meets is recorded in memory and in a marker file, so that a restart does not make
-//! the node look healthy. An engine that opens with the marker verifies its files, and removes the marker if they are intact.
+//! The first corrupt block that any reader meets is recorded in memory and in a marker file, so
+//! that a restart does not make the node look healthy. An engine that opens with the marker
+//! verifies its files, and removes the marker if they are intact.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -59,7 +60,8 @@ impl CorruptionLatch {
     }
 }
 
-/// Compares each SSTable with the checksum in the manifest, bypassing the block cache. See [`super::KvEngine::verify`].
+/// Compares each SSTable with the checksum in the manifest, bypassing the block cache. See
+/// [`super::KvEngine::verify`].
 pub(super) fn verify_files(
     tree: &Keyspace,
     proceed: &mut dyn FnMut(u64) -> bool,

@@ -408,7 +408,8 @@ impl KvEngine for DiskEngine {
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;
-            // fjall's only worker does not flush while it compacts. Memtables would pile up until writes stall.
+            // fjall's only worker does not flush while it compacts. Memtables would pile up until
+            // writes stall.
             let tree = &self.tree.tree;
             if tree.sealed_memtable_count() > usize::from(self.database.active_compactions() == 0) {
                 tree.flush(&tree.get_flush_lock(), 0).map_err(|error| translate(error.into()))?;

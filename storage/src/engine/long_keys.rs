@@ -1,15 +1,16 @@
 //! Keys that are too long for fjall, which takes at most 65,535 bytes.
 //!
-//! They occur in `History`, where escaping can double a key, and in journal entries written by releases without a key
-//! limit. Storage must apply every entry, so each space has an overflow area:
+//! They occur in `History`, where escaping can double a key, and in journal entries written by
+//! releases without a key limit. Storage must apply every entry, so each space has an overflow
+//! area:
 //!
 //! ```text
 //! key     space | 0x80 ‖ the key's first 60,000 bytes ‖ SHA-256 of the key
 //! value   length of the key (4) ‖ key ‖ value
 //! ```
 //!
-//! The area is in key order, except among keys that share the whole prefix. A scan sorts each such group and merges the
-//! result with the ordinary keys.
+//! The area is in key order, except among keys that share the whole prefix. A scan sorts each such
+//! group and merges the result with the ordinary keys.
 
 use std::ops::{Bound, RangeBounds};
 
@@ -35,7 +36,8 @@ pub fn is_long(key: &[u8]) -> bool {
     key.len() > ORDINARY_KEY_BYTES
 }
 
-/// Whether some version of a row's key needs an overflow area. Nodes of cluster version 1 cannot apply such a write.
+/// Whether some version of a row's key needs an overflow area. Nodes of cluster version 1 cannot
+/// apply such a write.
 pub fn needs_overflow(key: &[u8]) -> bool {
     key.len() > ORDINARY_KEY_BYTES / 4
         && is_long(&crate::layout::history_key(key, protocol::Timestamp::ZERO))

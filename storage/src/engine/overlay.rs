@@ -1,11 +1,11 @@
 //! The copy-on-write engine of a clone: a local engine over a read-only base of user rows.
 //!
-//! Reads of `Latest` fall through to the base when the local engine lacks the key. When MVCC garbage collection removes
-//! the tombstone of a base row, that row would reappear. So the removal is stored as a *whiteout*: an empty value, which
-//! no version has.
+//! Reads of `Latest` fall through to the base when the local engine lacks the key. When MVCC
+//! garbage collection removes the tombstone of a base row, that row would reappear. So the removal
+//! is stored as a *whiteout*: an empty value, which no version has.
 //!
-//! The base's name is stored in the local engine but hidden from scans. A snapshot for another node therefore contains
-//! all rows and no reference to the base.
+//! The base's name is stored in the local engine but hidden from scans. A snapshot for another node
+//! therefore contains all rows and no reference to the base.
 
 use std::cmp::Ordering;
 use std::ops::Bound;

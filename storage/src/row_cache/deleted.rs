@@ -1,7 +1,9 @@
-//! Key ranges in which every row is deleted, so that scans of a queue table need not pass its tombstones again and again.
+//! Key ranges in which every row is deleted, so that scans of a queue table need not pass its
+//! tombstones again and again.
 //!
-//! An ascending scan that begins with tombstones reports them. A write into a known range ends the range at its key, before
-//! the batch is written, as with spans. Garbage collection only removes tombstones, and so leaves a range valid.
+//! An ascending scan that begins with tombstones reports them. A write into a known range ends the
+//! range at its key, before the batch is written, as with spans. Garbage collection only removes
+//! tombstones, and so leaves a range valid.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,7 +24,8 @@ struct Step {
     since: Timestamp,
 }
 
-/// Ranges by their first keys; they do not overlap. Each has ascending steps, so that an older snapshot can use a part of it.
+/// Ranges by their first keys; they do not overlap. Each has ascending steps, so that an older
+/// snapshot can use a part of it.
 #[derive(Default)]
 pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
 

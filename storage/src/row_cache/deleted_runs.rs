@@ -1,7 +1,8 @@
 //! Runs of tombstones that descending scans have passed, so that later ones can skip them.
 //!
-//! New rows usually arrive above the deleted ones, so a write splits its run and both parts stay known. It does so before
-//! its batch is written, as with spans. Garbage collection only removes tombstones, and so leaves a run valid.
+//! New rows usually arrive above the deleted ones, so a write splits its run and both parts stay
+//! known. It does so before its batch is written, as with spans. Garbage collection only removes
+//! tombstones, and so leaves a run valid.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,10 +1,13 @@
-//! Caches single pairs of `Latest` that were read lately, for rows that change too often to be in a span.
+//! Caches single pairs of `Latest` that were read lately, for rows that change too often to be in a
+//! span.
 //!
-//! A transaction reads a row, its commit reads it again to supersede it, and a hot row is read by the next transaction too.
-//! Each key has one slot. A slot is emptied before its key is written, and gets the new version afterwards. A reader fills
-//! a slot only if no batch has begun since before its read.
+//! A transaction reads a row, its commit reads it again to supersede it, and a hot row is read by
+//! the next transaction too. Each key has one slot. A slot is emptied before its key is written,
+//! and gets the new version afterwards. A reader fills a slot only if no batch has begun since
+//! before its read.
 //!
-//! A cached tombstone may have been collected in the engine. No read at or above the horizon can tell the difference.
+//! A cached tombstone may have been collected in the engine. No read at or above the horizon can
+//! tell the difference.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

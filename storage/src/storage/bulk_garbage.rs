@@ -1,4 +1,5 @@
-//! Counts the garbage of bulk changes since the last full compaction. The count is stored, so a restart does not lose it.
+//! Counts the garbage of bulk changes since the last full compaction. The count is stored, so a
+//! restart does not lose it.
 
 use protocol::Timestamp;
 use protocol::threshold::Threshold;

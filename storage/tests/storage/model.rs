@@ -1,4 +1,5 @@
-//! Storage against a plain map of all versions, under random operations, collection and crashes. Checks: I2.
+//! Storage against a plain map of all versions, under random operations, collection and crashes.
+//! Checks: I2.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -409,7 +410,8 @@ fn range_deletion_reclaims_disk_space() {
     assert_eq!(count(30 + RETENTION), 1_000);
 }
 
-/// Rows are pushed, also late and out of order, and popped from the front, while old and new snapshots scan.
+/// Rows are pushed, also late and out of order, and popped from the front, while old and new
+/// snapshots scan.
 #[test]
 fn ascending_scan_skips_queue_tombstones() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
@@ -455,7 +457,8 @@ fn ascending_scan_skips_queue_tombstones() {
     assert!(visited.expect("scans").looked_at <= 1);
 }
 
-/// Rows are pushed on top, also late and lower down, and popped from the top, while old and new snapshots scan.
+/// Rows are pushed on top, also late and lower down, and popped from the top, while old and new
+/// snapshots scan.
 #[test]
 fn descending_scan_skips_stack_tombstones() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();

@@ -1,8 +1,9 @@
 //! `cargo xtask bench backup`: measures lag, overhead, memory, and the time to restore and to
 //! clone.
 //!
-//! Two single nodes, one with a directory archive, get the same pgbench data and alternating TPC-B runs. The restore is
-//! compared with `pg_restore` of a dump of the same database, with one job per core.
+//! Two single nodes, one with a directory archive, get the same pgbench data and alternating TPC-B
+//! runs. The restore is compared with `pg_restore` of a dump of the same database, with one job per
+//! core.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -112,8 +113,8 @@ impl Bench<'_> {
         })
     }
 
-    /// Restores or clones the source as it is now, and checks its rows. Returns the seconds until the new node has
-    /// answered a query for an account, and the command's peak memory.
+    /// Restores or clones the source as it is now, and checks its rows. Returns the seconds until
+    /// the new node has answered a query for an account, and the command's peak memory.
     fn fork(&self, method: &str, name: &str, source: &QuorateServer) -> Result<(f64, f64), String> {
         output(&mut self.quorate("source", &["backup", "create", name]), "quorate backup create")?;
         let (started, mut memory) = (Instant::now(), 0.0);

@@ -1,7 +1,8 @@
-//! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this program.
+//! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
+//! program.
 //!
-//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method. Progress goes to
-//! stderr, so that stdout holds only the report.
+//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method. Progress
+//! goes to stderr, so that stdout holds only the report.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;

@@ -1,4 +1,5 @@
-//! `cargo xtask bench cluster peers`: three copies each of Quorate, PostgreSQL and MariaDB Galera, on one machine and disk.
+//! `cargo xtask bench cluster peers`: three copies each of Quorate, PostgreSQL and MariaDB Galera,
+//! on one machine and disk.
 //!
 //! One sysbench script drives all three systems with prepared one-row inserts in autocommit mode,
 //! on one node. Each round runs every system, in rotating order. Then the node that receives the

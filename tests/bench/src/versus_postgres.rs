@@ -1,4 +1,5 @@
-//! `cargo xtask bench vs-postgres`: the same pgbench on PostgreSQL and on Quorate, in alternating runs.
+//! `cargo xtask bench vs-postgres`: the same pgbench on PostgreSQL and on Quorate, in alternating
+//! runs.
 //!
 //! The speed of a shared machine and its disk varies over time, so figures taken far apart are not
 //! comparable. Each round therefore runs every workload on both systems back to back, in
@@ -43,7 +44,8 @@ pub struct Options {
     /// nodes. CPU time is that of the server that clients connect to.
     #[arg(long)]
     replicated: bool,
-    /// Folder with initdb, postgres, psql and pgbench; else the path, else /usr/lib/postgresql/*/bin.
+    /// Folder with initdb, postgres, psql and pgbench; else the path, else
+    /// /usr/lib/postgresql/*/bin.
     #[arg(long, env = "PG_BIN")]
     pg_bin: Option<PathBuf>,
     /// The quorate binary [default: a new release build].

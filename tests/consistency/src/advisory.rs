@@ -1,7 +1,8 @@
 //! Advisory locks protect a read followed by an insert.
 //!
-//! The holder of a lock reads the highest ticket of that lock and inserts the next one. No constraint and no write conflict
-//! prevents a duplicate: only mutual exclusion does, together with a snapshot that has the previous holder's commit.
+//! The holder of a lock reads the highest ticket of that lock and inserts the next one. No
+//! constraint and no write conflict prevents a duplicate: only mutual exclusion does, together with
+//! a snapshot that has the previous holder's commit.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

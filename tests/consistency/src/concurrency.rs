@@ -31,7 +31,8 @@ impl Concurrency {
 }
 
 impl Mode {
-    /// The `options` startup parameter. Workloads lock rows in any order, so deadlocks are frequent and must end quickly.
+    /// The `options` startup parameter. Workloads lock rows in any order, so deadlocks are frequent
+    /// and must end quickly.
     pub(crate) fn startup_options(self) -> Option<&'static str> {
         match self {
             Mode::Optimistic => None,

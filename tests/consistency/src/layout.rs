@@ -16,7 +16,8 @@ pub enum Layout {
     Three,
     /// Two regions with a node each, and a witness in a third, 30 ms from each other.
     Regions,
-    /// A gateway with two storage nodes of half the rows each in one zone, and full nodes in two others.
+    /// A gateway with two storage nodes of half the rows each in one zone, and full nodes in two
+    /// others.
     Shares,
 }
 

@@ -47,7 +47,7 @@
 //! Not covered: clocks slightly beyond their bound, and disks that acknowledge an fsync without
 //! writing.
 //!
-//! Checks: L1, I1, I2, I3, D1, D2, A1,
+//! Checks: L1, I1, I2, I3, D1, D2, A1
 
 pub mod advisory;
 mod authority;

@@ -1,7 +1,8 @@
-//! Cuts the link between two nodes that both lead a journal, and requires that writes resume while it is cut.
+//! Cuts the link between two nodes that both lead a journal, and requires that writes resume while
+//! it is cut.
 //!
-//! Each end needs the other's closed timestamps for a snapshot, and no election follows, because both leaders still reach a
-//! majority. Home regions put a leader on every full node.
+//! Each end needs the other's closed timestamps for a snapshot, and no election follows, because
+//! both leaders still reach a majority. Home regions put a leader on every full node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

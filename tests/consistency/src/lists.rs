@@ -1,8 +1,9 @@
 //! The list-append workload: every value is appended once, so a read reveals the whole history of
 //! its key.
 //!
-//! One text column holds the list, and every append rewrites it, so that appends conflict as they must. Reads go by
-//! primary key, by secondary index, by range and by join. Keys retire after a number of appends, so lists stay short.
+//! One text column holds the list, and every append rewrites it, so that appends conflict as they
+//! must. Reads go by primary key, by secondary index, by range and by join. Keys retire after a
+//! number of appends, so lists stay short.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -15,7 +15,8 @@ use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, scenarios};
 #[derive(Parser)]
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
 struct Arguments {
-    /// Run the failure scenarios: bank and append on three nodes, 20 s under each long-lasting fault.
+    /// Run the failure scenarios: bank and append on three nodes, 20 s under each long-lasting
+    /// fault.
     #[arg(long, conflicts_with = "nodes")]
     bad_days: bool,
     /// Run the failure scenarios behind loopback proxies even if network namespaces are available.

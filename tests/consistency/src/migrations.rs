@@ -1,8 +1,9 @@
 //! Schema migrations under writers: no acknowledged write is lost, and the migrations finish.
 //!
-//! Clients insert, increment and delete rows, one client per row at a time, so the model knows each row's value. A row whose
-//! write has an unknown outcome is never written again and may hold either value. About twice a second one client runs a
-//! migration instead. Every migration ends with the columns that it started with, so it can follow one with an unknown outcome.
+//! Clients insert, increment and delete rows, one client per row at a time, so the model knows each
+//! row's value. A row whose write has an unknown outcome is never written again and may hold either
+//! value. About twice a second one client runs a migration instead. Every migration ends with the
+//! columns that it started with, so it can follow one with an unknown outcome.
 
 mod model;
 
@@ -236,7 +237,8 @@ async fn autocommit(session: &mut Session, sql: &str) -> bool {
     session.is_connected() && session.autocommit(sql).await.0 == Outcome::Committed
 }
 
-/// Sends the statements one by one, as migration tools do. The server cannot retry such a transaction by itself.
+/// Sends the statements one by one, as migration tools do. The server cannot retry such a
+/// transaction by itself.
 async fn in_transaction(session: &mut Session, script: &str) -> bool {
     let body = async |client: &Client| {
         for statement in script.split(';') {

@@ -1,8 +1,9 @@
-//! Row and table locks protect a read followed by a write, in both concurrency modes and at each isolation level.
+//! Row and table locks protect a read followed by a write, in both concurrency modes and at each
+//! isolation level.
 //!
-//! A transaction locks one or two counters, increments each, and inserts the new value as a ticket. Tickets have no
-//! constraint and cause no write conflict. A lost update therefore shows as a ticket that was issued twice, or as a counter
-//! that differs from the number of its tickets.
+//! A transaction locks one or two counters, increments each, and inserts the new value as a ticket.
+//! Tickets have no constraint and cause no write conflict. A lost update therefore shows as a
+//! ticket that was issued twice, or as a counter that differs from the number of its tickets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

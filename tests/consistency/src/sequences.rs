@@ -2,10 +2,11 @@
 //!
 //! - `nextval` never returns a value twice.
 //! - After `setval` has returned, `nextval` on any node continues above its value.
-//! - `last_value`, which `pg_dump` saves, is at least every value that was returned before it was read.
+//! - `last_value`, which `pg_dump` saves, is at least every value that was returned before it was
+//!   read.
 //!
-//! One `setval` runs at a time, and always moves forward. One that is not acknowledged could still take effect after a later
-//! one, so the workload then moves on to a new sequence.
+//! One `setval` runs at a time, and always moves forward. One that is not acknowledged could still
+//! take effect after a later one, so the workload then moves on to a new sequence.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;

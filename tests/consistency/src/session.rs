@@ -165,7 +165,8 @@ impl Session {
         };
         let ended = tokio::time::timeout(self.timeout, client.batch_execute("commit")).await;
         let outcome = self.end(client, ended.ok());
-        // A cancel that arrives while COMMIT is being parsed leaves the transaction block open and aborted.
+        // A cancel that arrives while COMMIT is being parsed leaves the transaction block open and
+        // aborted.
         let was_cancelled = matches!(&outcome, Outcome::Failed(Some(code)) if code == "57014");
         if let Some(client) = self.connection.take_if(|_| was_cancelled) {
             self.roll_back(client).await;

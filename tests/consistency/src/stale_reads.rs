@@ -1,4 +1,5 @@
-//! The negative control: causes stale reads, which the checkers must then find in the recorded history.
+//! The negative control: causes stale reads, which the checkers must then find in the recorded
+//! history.
 //!
 //! A snapshot's timestamp is the upper bound (`latest`) of the reading node's clock, regardless of
 //! what its storage has applied. A commit is acknowledged once the lower bound (`earliest`) of its

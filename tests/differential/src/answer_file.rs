@@ -1,7 +1,8 @@
 //! The text format of PostgreSQL's answers to one corpus file.
 //!
-//! Each line is a keyword, a space and tab-separated fields. The first line is `postgres VERSION`, and each statement
-//! starts with a `sql` line. `tests/differential/README.md` lists the keywords and the escapes.
+//! Each line is a keyword, a space and tab-separated fields. The first line is `postgres VERSION`,
+//! and each statement starts with a `sql` line. `tests/differential/README.md` lists the keywords
+//! and the escapes.
 
 use super::canonical::Response;
 use super::compare::{FIRST_OWN_OID, hex};

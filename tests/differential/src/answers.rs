@@ -50,7 +50,8 @@ impl Answers {
         self.fail_if_stale(problems.collect())
     }
 
-    /// Rewrites the stale files and removes those without a corpus file. Returns how many files changed.
+    /// Rewrites the stale files and removes those without a corpus file. Returns how many files
+    /// changed.
     pub fn update(&self, scripts: &[Script], current: &Reference) -> Result<usize, String> {
         let version = &current.version;
         if version.split('.').next() != Some(MAJOR_VERSION) {

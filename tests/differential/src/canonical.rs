@@ -6,7 +6,8 @@
 use super::compare::{FIRST_OWN_OID, Outcome, orders_rows};
 use super::wire::{Answer, Diagnostic};
 
-/// PostgreSQL assigns OIDs from here on during its build or `initdb`, so they vary between installations.
+/// PostgreSQL assigns OIDs from here on during its build or `initdb`, so they vary between
+/// installations.
 const FIRST_UNSTABLE_OID: u32 = 10_000;
 /// `record` and its array type. Their binary format holds the OID of each field's type.
 const RECORD_TYPES: [u32; 2] = [2249, 2287];
@@ -24,7 +25,8 @@ const UNIQUE_VIOLATION: &str = "23505";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     pub text: Outcome,
-    /// The rows or the error of a second execution in binary format, if the statement is repeatable and returned rows.
+    /// The rows or the error of a second execution in binary format, if the statement is repeatable
+    /// and returned rows.
     pub binary: Option<Outcome>,
 }
 
@@ -77,7 +79,8 @@ pub fn binary(sql: &str, answer: Answer) -> Answer {
     Answer { rows, ..Answer::default() }
 }
 
-/// An OID and an array of OIDs both consist of 32-bit words. The word -1 is the length of a NULL element.
+/// An OID and an array of OIDs both consist of 32-bit words. The word -1 is the length of a NULL
+/// element.
 fn mask_unstable_oids(bytes: &mut [u8]) {
     for word in bytes.as_chunks_mut::<4>().0 {
         if (FIRST_UNSTABLE_OID..u32::MAX).contains(&u32::from_be_bytes(*word)) {

@@ -1,9 +1,10 @@
 //! `cargo xtask diff-postgres`: runs the corpus on Quorate and on PostgreSQL 16, and reports the
 //! differences.
 //!
-//! The statements are in `tests/differential/corpus`, a folder per area, and PostgreSQL's answers to them are in
-//! `tests/differential/answers`. `--stored` compares Quorate with those. The live run asks PostgreSQL instead, and checks
-//! that the stored answers are current. Both compare the same canonical form with the same code.
+//! The statements are in `tests/differential/corpus`, a folder per area, and PostgreSQL's answers
+//! to them are in `tests/differential/answers`. `--stored` compares Quorate with those. The live
+//! run asks PostgreSQL instead, and checks that the stored answers are current. Both compare the
+//! same canonical form with the same code.
 //!
 //! Each difference must be listed with its reason in `tests/differential/known.toml`, and explained
 //! in `docs/reference/postgres-differences.md`. The command also fails if an area's pass rate falls
@@ -38,7 +39,8 @@ pub struct Options {
     /// Store PostgreSQL's current answers, without running Quorate.
     #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "random", "random_changes"])]
     update_answers: bool,
-    /// A running PostgreSQL 16, as `postgresql://user@host:port/database`; otherwise one is installed and started.
+    /// A running PostgreSQL 16, as `postgresql://user@host:port/database`; otherwise one is
+    /// installed and started.
     #[arg(long)]
     postgres: Option<String>,
     /// A running Quorate; otherwise one is started.

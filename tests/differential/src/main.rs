@@ -31,7 +31,8 @@ use clap::Parser;
 enum Command {
     /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences.
     DiffPostgres(diff_postgres::Options),
-    /// Run generated queries under their normal plans and their reference plans, and report the differences.
+    /// Run generated queries under their normal plans and their reference plans, and report the
+    /// differences.
     ReferencePlan(reference_plan::Options),
 }
 

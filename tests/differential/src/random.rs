@@ -49,7 +49,8 @@ pub struct Options {
     /// How long random queries run.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// The seed of the first round; the next rounds have the following numbers. Otherwise it is taken from the clock.
+    /// The seed of the first round; the next rounds have the following numbers. Otherwise it is
+    /// taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
     /// Stop after this many rounds.

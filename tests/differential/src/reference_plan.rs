@@ -1,4 +1,5 @@
-//! `cargo xtask reference-plan`: generated queries under the normal plan and under `quorate.reference_plan`.
+//! `cargo xtask reference-plan`: generated queries under the normal plan and under
+//! `quorate.reference_plan`.
 //!
 //! The reference plan runs a query as it is written, so a difference is a bug in a rewrite, an
 //! access path or a join method. An error that only the normal plan raises is a difference too. A
@@ -157,7 +158,8 @@ impl Round<'_> {
         require(&mut self.reference, &session)?;
         self.unprinted_setup.push(session);
         self.take_steps(&schema.steps)?;
-        // SET alone would accept the name as a custom parameter on a server without reference plans.
+        // SET alone would accept the name as a custom parameter on a server without reference
+        // plans.
         require(&mut self.reference, "show quorate.reference_plan")?;
         require(&mut self.reference, "set quorate.reference_plan = on")
     }

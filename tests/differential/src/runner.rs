@@ -1,7 +1,7 @@
 //! Runs corpus files on a server and collects its canonical answers.
 //!
-//! Files create roles, casts and extensions, so a server runs one file at a time. Quorate's work is divided among several
-//! servers in advance, so no answer depends on timing.
+//! Files create roles, casts and extensions, so a server runs one file at a time. Quorate's work is
+//! divided among several servers in advance, so no answer depends on timing.
 
 use std::cmp::Reverse;
 use std::thread;
@@ -33,7 +33,8 @@ pub struct Reference {
     pub responses: Vec<Vec<Response>>,
 }
 
-/// Runs the files in order. Fails if one leaves objects behind, because the answers of later files could depend on them.
+/// Runs the files in order. Fails if one leaves objects behind, because the answers of later files
+/// could depend on them.
 pub fn on_postgres(scripts: &[Script], server: &Instance) -> Result<Reference, String> {
     let mut observer =
         Connection::open(&server.address).map_err(|error| format!("PostgreSQL: {error}"))?;

@@ -1,7 +1,7 @@
 //! The servers that are compared: existing ones given by URL, or child processes.
 //!
-//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so root starts it as
-//! another user.
+//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so
+//! root starts it as another user.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -98,7 +98,8 @@ impl Instance {
         let mut server = command("postgres");
         server.arg("-D").arg(&cluster).arg("-k").arg(&base);
         server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
-        // An ANALYZE in the background would make plans, and so the order of rows, depend on timing.
+        // An ANALYZE in the background would make plans, and so the order of rows, depend on
+        // timing.
         server.args(["-c", "autovacuum=off"]);
         // SIGINT is PostgreSQL's fast shutdown.
         Instance::spawn(&mut server, Signal::INT, port, folder)

@@ -1,7 +1,8 @@
-//! Runs statements through `pg-client`, and collects everything that is compared into an [`Answer`].
+//! Runs statements through `pg-client`, and collects everything that is compared into an
+//! [`Answer`].
 //!
-//! Drivers hide much of it: the type OIDs of columns, command tags, notices, error positions and the
-//! bytes of the binary format. Connections use neither TLS nor a password.
+//! Drivers hide much of it: the type OIDs of columns, command tags, notices, error positions and
+//! the bytes of the binary format. Connections use neither TLS nor a password.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -103,7 +104,8 @@ impl Connection {
         blocking::Connection::open(stream, &login, MAX_MESSAGE_BYTES).map(Connection).map_err(to_io)
     }
 
-    /// Runs statements through the simple protocol. `copy` is the input of a COPY FROM STDIN among them.
+    /// Runs statements through the simple protocol. `copy` is the input of a COPY FROM STDIN among
+    /// them.
     pub fn simple(&mut self, sql: &str, copy: Option<&str>) -> io::Result<Answer> {
         self.0.send(&frontend::query(sql)?)?;
         self.read_answer(copy)

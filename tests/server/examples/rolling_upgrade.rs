@@ -1,10 +1,13 @@
-//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, and finalizes the cluster version.
+//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, and finalizes
+//! the cluster version.
 //!
-//! `cargo xtask rolling-upgrade` runs it, with the old release's binary as the argument and the new one in `QUORATE_BIN`.
+//! `cargo xtask rolling-upgrade` runs it, with the old release's binary as the argument and the new
+//! one in `QUORATE_BIN`.
 //!
-//! Clients of other nodes must notice nothing, those of the restarted node reconnect, and nothing acknowledged may be lost. After
-//! each step every node runs DDL, and uses a sequence and an advisory lock. If the old release has the same cluster version, there
-//! is nothing to finalize, and all nodes must be able to go back to it at the end.
+//! Clients of other nodes must notice nothing, those of the restarted node reconnect, and nothing
+//! acknowledged may be lost. After each step every node runs DDL, and uses a sequence and an
+//! advisory lock. If the old release has the same cluster version, there is nothing to finalize,
+//! and all nodes must be able to go back to it at the end.
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 

@@ -141,8 +141,8 @@ impl Load {
         Load { stop, answered, writers }
     }
 
-    /// Waits until `PROGRESS_TRANSFERS` more transfers are acknowledged. On timeout, panics with the logs of
-    /// `servers`.
+    /// Waits until `PROGRESS_TRANSFERS` more transfers are acknowledged. On timeout, panics with
+    /// the logs of `servers`.
     pub async fn progress(&self, what: &str, servers: &[&Server]) {
         let wanted = self.answered.load(Ordering::Relaxed) + PROGRESS_TRANSFERS;
         let done = crate::wait::poll_async(PROGRESS_TIMEOUT, || async {

@@ -8,7 +8,8 @@ use crate::wait::poll;
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 
-/// For tests that need no election and no expiry of a lock: a stall of up to ten seconds then causes neither.
+/// For tests that need no election and no expiry of a lock: a stall of up to ten seconds then
+/// causes neither.
 pub fn stall_tolerant(options: Options) -> Options {
     options.with(&[
         "--min-election-timeout=1min",

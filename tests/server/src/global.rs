@@ -16,7 +16,8 @@ pub fn standby_of(primary: &Server, options: Options) -> Options {
     options.with(&["--standby-of", &primary.node_address().to_string()])
 }
 
-/// Starts a standby cluster of one node and waits until it serves reads. [`forming::join`] adds more nodes.
+/// Starts a standby cluster of one node and waits until it serves reads. [`forming::join`] adds
+/// more nodes.
 pub fn standby(primary: &Server, options: Options) -> Server {
     Server::start(standby_of(primary, options))
 }
@@ -70,7 +71,8 @@ pub fn failover(standby: &Server) -> Value {
     done(standby, &["failover", "--allow-data-loss"])
 }
 
-/// The rows of a query with their columns joined by `|`; `None` if the node does not answer or the query fails.
+/// The rows of a query with their columns joined by `|`; `None` if the node does not answer or the
+/// query fails.
 pub async fn try_rows(server: &Server, sql: &str) -> Option<Vec<String>> {
     let messages = try_connect(server).await.ok()?.simple_query(sql).await.ok()?;
     let rows = messages.iter().filter_map(|message| match message {

@@ -3,8 +3,8 @@
 //! No cleanup is needed, however a test ends: the kernel removes a namespace with its last thread
 //! and handle, and a device with its handle. The host's network is never changed.
 //!
-//! Two system calls here have no safe form in rustix, and Miri can run neither; the tests of the packet switch in
-//! `tests/consistency` make both.
+//! Two system calls here have no safe form in rustix, and Miri can run neither; the tests of the
+//! packet switch in `tests/consistency` make both.
 
 use std::fs::File;
 use std::io;
@@ -74,7 +74,8 @@ fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 #[expect(unsafe_code, reason = "rustix has no safe unshare")]
 fn unshare_network() -> io::Result<()> {
-    // SAFETY: only unsharing the table of file descriptors can harm other threads, and that stays shared.
+    // SAFETY: only unsharing the table of file descriptors can harm other threads, and that stays
+    // shared.
     Ok(unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?)
 }
 
@@ -84,7 +85,8 @@ fn open_device() -> io::Result<File> {
     let device = rustix::fs::open("/dev/net/tun", flags, Mode::empty())?;
     let mut request = DeviceRequest { flags: BARE_PACKETS, ..DeviceRequest::default() };
     request.name[..DEVICE.len()].copy_from_slice(DEVICE.as_bytes());
-    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, whose size the request has; any bytes are valid in it.
+    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, whose size the request has; any bytes
+    // are valid in it.
     unsafe { ioctl(&device, Updater::<ATTACH, DeviceRequest>::new(&mut request)) }?;
     Ok(device.into())
 }

@@ -1,6 +1,8 @@
-//! pgbench against one node through its restarts, and a check that every transaction it counted is stored.
+//! pgbench against one node through its restarts, and a check that every transaction it counted is
+//! stored.
 //!
-//! The script is pgbench's TPC-B, except that it has 5,000 accounts and each history row names its run. `PGBENCH` overrides the binary.
+//! The script is pgbench's TPC-B, except that it has 5,000 accounts and each history row names its
+//! run. `PGBENCH` overrides the binary.
 
 use std::io::Write;
 use std::net::SocketAddr;

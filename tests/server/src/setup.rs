@@ -1,6 +1,8 @@
-//! What tests need from the machine: other programs and root privileges. A test that cannot get them fails.
+//! What tests need from the machine: other programs and root privileges. A test that cannot get
+//! them fails.
 //!
-//! Such a test belongs in a module named `needs_setup`, which only `cargo xtask test --compat` runs.
+//! Such a test belongs in a module named `needs_setup`, which only `cargo xtask test --compat`
+//! runs.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -23,7 +25,8 @@ pub fn folder_of(item: &str) -> PathBuf {
     String::from_utf8_lossy(&found.stdout).trim().into()
 }
 
-/// Runs the body of a test as root. For another user it runs the calling test again in a user and mount namespace.
+/// Runs the body of a test as root. For another user it runs the calling test again in a user and
+/// mount namespace.
 pub fn as_root(body: impl FnOnce()) {
     let test = test_name();
     if rustix::process::geteuid().is_root() {

@@ -1,7 +1,8 @@
 //! Shared by the rollout and blue/green tests: alternative binaries, nodes that `quorate` itself
 //! starts, and a load that reconnects.
 //!
-//! `TESTS_OLD_BIN` names an earlier build to upgrade from; by default that is the program under test.
+//! `TESTS_OLD_BIN` names an earlier build to upgrade from; by default that is the program under
+//! test.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -97,7 +98,8 @@ impl Drop for Detached {
     }
 }
 
-/// A client that makes [`bank`] transfers, and moves to the next address when it loses its connection.
+/// A client that makes [`bank`] transfers, and moves to the next address when it loses its
+/// connection.
 pub struct ReconnectingLoad {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,

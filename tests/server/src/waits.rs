@@ -1,4 +1,5 @@
-//! [Scripts](crate::script) whose steps may wait for locks, with the sessions spread over several nodes.
+//! [Scripts](crate::script) whose steps may wait for locks, with the sessions spread over several
+//! nodes.
 //!
 //! ```text
 //! # a writer waits for another
@@ -9,8 +10,9 @@
 //! 2 ...                                   => 1 row
 //! ```
 //!
-//! `waits` holds once `pg_blocking_pids` names a blocker, and `...` takes the result of the step that waited. Each case has
-//! a schema of its own, with a table `t (id, n)` of the rows (1, 10) and (2, 20).
+//! `waits` holds once `pg_blocking_pids` names a blocker, and `...` takes the result of the step
+//! that waited. Each case has a schema of its own, with a table `t (id, n)` of the rows (1, 10) and
+//! (2, 20).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! One pass through a real cluster: three nodes lose their leader under load, and a restore has every transfer.
+//! One pass through a real cluster: three nodes lose their leader under load, and a restore has
+//! every transfer.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

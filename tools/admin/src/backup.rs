@@ -25,7 +25,8 @@ use crate::{http_client, status};
 // includes these options with `#[command(flatten)]`.
 #[derive(Clone, Debug, Args)]
 pub struct BackupOptions {
-    /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops. A setting of the whole cluster.
+    /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops. A setting of the
+    /// whole cluster.
     #[arg(long, env = "QUORATE_ARCHIVE", value_name = "URL", help_heading = "Backup")]
     pub archive: Option<String>,
     /// How far back the cluster can be restored: 1d to 35d [default: 7d].
@@ -89,7 +90,8 @@ pub enum BackupCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Read every object, restore into a temporary directory, and compare the rows with the running cluster's.
+    /// Read every object, restore into a temporary directory, and compare the rows with the running
+    /// cluster's.
     Verify {
         /// With --archive: the point to restore [default: latest].
         #[arg(
@@ -99,7 +101,8 @@ pub enum BackupCommand {
             value_name = "TIME|latest|NAME"
         )]
         to: Option<String>,
-        /// Where to restore; needs room for the database [default: the system's temporary directory].
+        /// Where to restore; needs room for the database [default: the system's temporary
+        /// directory].
         #[arg(long, value_name = "DIR")]
         scratch_dir: Option<PathBuf>,
         #[command(flatten)]

@@ -1,10 +1,12 @@
 //! `quorate cert`: creates, lists, revokes and rotates certificates.
 //!
-//! The CA directory holds `ca.crt`, `ca.key`, and a folder for each node (`node-3/`) and client (`client-app/`). Only the owner
-//! can read the files. A running node reloads its certificates when their files change.
+//! The CA directory holds `ca.crt`, `ca.key`, and a folder for each node (`node-3/`) and client
+//! (`client-app/`). Only the owner can read the files. A running node reloads its certificates when
+//! their files change.
 //!
-//! Replacing the CA takes three steps, each distributed to all nodes, so that old and new files always trust each other:
-//! `rotate --authority` (trust both CAs), `rotate` (reissue certificates), `rotate --forget-old` (trust only the new CA).
+//! Replacing the CA takes three steps, each distributed to all nodes, so that old and new files
+//! always trust each other: `rotate --authority` (trust both CAs), `rotate` (reissue certificates),
+//! `rotate --forget-old` (trust only the new CA).
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! `quorate node` and `quorate cluster`: sends a command to a running node and reports its progress.
+//! `quorate node` and `quorate cluster`: sends a command to a running node and reports its
+//! progress.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -38,7 +39,8 @@ pub struct Target {
 /// The subcommands of `quorate node` that change something.
 #[derive(Debug, Subcommand)]
 pub enum NodeChange {
-    /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across restarts.
+    /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across
+    /// restarts.
     Drain {
         /// Node id.
         #[arg(value_name = "NODE")]
@@ -65,7 +67,8 @@ pub enum NodeChange {
         #[command(flatten)]
         target: Target,
     },
-    /// Declare that a stopped node's data directory was moved, not copied, so that it keeps its place in its cluster.
+    /// Declare that a stopped node's data directory was moved, not copied, so that it keeps its
+    /// place in its cluster.
     ConfirmMove(ConfirmMoveOptions),
 }
 
@@ -112,15 +115,18 @@ pub enum ClusterChange {
     },
     /// Prevent automatic finalization of an upgrade, so that nodes can still roll back.
     Hold(Target),
-    /// Activate this binary's cluster version. All nodes must run it, and none can roll back afterwards.
+    /// Activate this binary's cluster version. All nodes must run it, and none can roll back
+    /// afterwards.
     Finalize(Target),
-    /// Restore quorum after the permanent loss of half of the voters or more. With exactly half, such as three of six,
-    /// no acknowledged commit is lost. Otherwise the command shows what may be lost, and asks before it acts.
+    /// Restore quorum after the permanent loss of half of the voters or more. With exactly half,
+    /// such as three of six, no acknowledged commit is lost. Otherwise the command shows what may
+    /// be lost, and asks before it acts.
     ///
-    /// All surviving nodes must be running. Never run this while the lost nodes are only cut off: the cluster would
-    /// split into two databases.
+    /// All surviving nodes must be running. Never run this while the lost nodes are only cut off:
+    /// the cluster would split into two databases.
     Recover(RecoverOptions),
-    /// Make the copy of a single node's data directory an independent database, without standbys or an archive.
+    /// Make the copy of a single node's data directory an independent database, without standbys or
+    /// an archive.
     Detach(DetachOptions),
     #[command(flatten)]
     Replication(ReplicationCommand),

@@ -1,7 +1,7 @@
 //! How a command finds the node of a data directory.
 //!
-//! A directory that the user names identifies one node. If that node is not running, the command fails: a default port may
-//! belong to another database.
+//! A directory that the user names identifies one node. If that node is not running, the command
+//! fails: a default port may belong to another database.
 
 use std::path::{Path, PathBuf};
 

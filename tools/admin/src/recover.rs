@@ -1,4 +1,5 @@
-//! `quorate cluster recover`: shows what may be lost, asks for confirmation, and waits for the recovery.
+//! `quorate cluster recover`: shows what may be lost, asks for confirmation, and waits for the
+//! recovery.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -28,7 +29,8 @@ pub struct RecoverOptions {
     /// Proceed without asking, even if acknowledged commits may be lost.
     #[arg(long)]
     allow_data_loss: bool,
-    /// Also keep commits that may depend on lost ones. Rows, indexes and constraints may then be inconsistent.
+    /// Also keep commits that may depend on lost ones. Rows, indexes and constraints may then be
+    /// inconsistent.
     #[arg(long)]
     keep_later_commits: bool,
     /// Print the plan and the outcome as JSON.

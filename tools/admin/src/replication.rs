@@ -1,4 +1,5 @@
-//! The commands of standby clusters: `quorate cluster switchover`, `failover`, `remove-standby` and `rejoin`.
+//! The commands of standby clusters: `quorate cluster switchover`, `failover`, `remove-standby` and
+//! `rejoin`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub enum ReplicationCommand {
     },
     /// Make this standby the primary without the old one. Commits that have not arrived are lost.
     ///
-    /// When the old primary returns, it writes those commits to lost-transactions/ in its data directory and becomes a standby.
+    /// When the old primary returns, it writes those commits to lost-transactions/ in its data
+    /// directory and becomes a standby.
     Failover {
         /// Confirm that commits may be lost.
         #[arg(long, required_unless_present = "dry_run")]

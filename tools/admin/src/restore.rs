@@ -1,4 +1,5 @@
-//! `quorate restore` and `quorate clone`: prepare the data directory of a new cluster from an archive.
+//! `quorate restore` and `quorate clone`: prepare the data directory of a new cluster from an
+//! archive.
 
 mod table;
 
@@ -65,7 +66,8 @@ pub struct RestoreOptions {
     /// The source cluster's archive: a directory or s3://BUCKET/PREFIX.
     #[arg(long, required = true, value_name = "URL")]
     archive: Option<String>,
-    /// A time (RFC 3339, the output of SELECT now(), or a duration such as -10m), "latest", or a snapshot's name.
+    /// A time (RFC 3339, the output of SELECT now(), or a duration such as -10m), "latest", or a
+    /// snapshot's name.
     #[arg(
         long,
         default_value = "latest",
@@ -82,7 +84,8 @@ pub struct RestoreOptions {
     /// Generate a new password for role admin at the first start, instead of keeping the source's.
     #[arg(long)]
     reset_admin_password: bool,
-    /// Advance every sequence by N values at the first start, past those that the source issued later.
+    /// Advance every sequence by N values at the first start, past those that the source issued
+    /// later.
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_sequences: u32,
     /// Print the result as JSON.

@@ -97,7 +97,8 @@ pub fn agent() -> Agent<LocalNodes> {
     Agent::new(LocalNodes, release)
 }
 
-/// This process's environment without Quorate's options, which may hold the join list or the archive of another cluster.
+/// This process's environment without Quorate's options, which may hold the join list or the
+/// archive of another cluster.
 pub fn environment_for_new_nodes() -> Vec<(OsString, OsString)> {
     let is_option = |name: &str| name.starts_with("QUORATE_") && !name.starts_with("QUORATE_LOG");
     std::env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_option)).collect()

@@ -23,7 +23,8 @@ pub enum Part {
     Journals,
 }
 
-/// Prints the status; fails with [`Code::NotReady`] unless the node is ready, or with [`Code::Corrupt`].
+/// Prints the status; fails with [`Code::NotReady`] unless the node is ready, or with
+/// [`Code::Corrupt`].
 pub async fn run(
     node: &LocalNode,
     http_addr: Option<&str>,
@@ -56,7 +57,8 @@ pub async fn run(
     }
 }
 
-/// The address is looked up each time: the node may start, or restart on another port, during `--wait`.
+/// The address is looked up each time: the node may start, or restart on another port, during
+/// `--wait`.
 async fn find_and_fetch(
     node: &LocalNode,
     http_addr: Option<&str>,

@@ -1,4 +1,5 @@
-//! `quorate blue-green create`: starts green's nodes on this host, and waits until they have caught up with blue.
+//! `quorate blue-green create`: starts green's nodes on this host, and waits until they have caught
+//! up with blue.
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
@@ -46,7 +47,8 @@ pub struct CreateOptions {
     /// Green's node addresses, one per node [default: free loopback ports].
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
     node_addr: Vec<SocketAddr>,
-    /// Directory with blue's ca.key, to issue green's certificates [default: that of blue's certificates, or its parent].
+    /// Directory with blue's ca.key, to issue green's certificates [default: that of blue's
+    /// certificates, or its parent].
     #[arg(long, value_name = "DIR")]
     ca_dir: Option<PathBuf>,
     /// How long to wait for green to catch up; it continues after a timeout.

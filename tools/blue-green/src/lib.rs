@@ -1,7 +1,8 @@
-//! `quorate blue-green`: a standby on another binary, and switchovers to it and back behind guardrails.
+//! `quorate blue-green`: a standby on another binary, and switchovers to it and back behind
+//! guardrails.
 //!
-//! A deployment has no state of its own. Blue and green are named by data directories, and their roles are read from the
-//! topology, so every command can be repeated.
+//! A deployment has no state of its own. Blue and green are named by data directories, and their
+//! roles are read from the topology, so every command can be repeated.
 
 mod create;
 mod endpoints;
@@ -66,7 +67,8 @@ pub struct Guardrails {
     /// Refuse if the standby lags by more than this.
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
     max_lag: Duration,
-    /// Refuse if a transaction on the primary has been open for longer; a switch would fail its COMMIT.
+    /// Refuse if a transaction on the primary has been open for longer; a switch would fail its
+    /// COMMIT.
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     max_transaction_age: Duration,
     /// Switch although these options of `quorate start` differ between blue and green.

@@ -6,7 +6,8 @@
 //! | in secure mode, TLS or a loopback client | passwords and tokens in the clear |
 //! | for the API, `Origin` and `Sec-Fetch-Site` name this origin if they are present | requests from other sites |
 //!
-//! The session token is sent in a header and never in a cookie, so a browser does not add it to another site's requests.
+//! The session token is sent in a header and never in a cookie, so a browser does not add it to
+//! another site's requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -46,7 +46,8 @@ pub trait Host: Send + Sync {
     /// the caller has, and a report contains only later samples.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
-    /// A connection to a node's gateway, ready for the startup message. Access rules must see `browser` as its origin.
+    /// A connection to a node's gateway, ready for the startup message. Access rules must see
+    /// `browser` as its origin.
     fn connect(&self, node: u32, browser: SocketAddr)
     -> BoxFuture<'_, io::Result<Box<dyn Stream>>>;
 

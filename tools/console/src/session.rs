@@ -1,8 +1,8 @@
 //! One signed-in browser tab and its two SQL connections.
 //!
-//! The *editor* connection holds the user's transaction and settings. The *monitor* connection fills the pages, so they work
-//! while a statement runs. Both are opened when first needed, with the password given at sign-in, so the server checks the role
-//! again each time.
+//! The *editor* connection holds the user's transaction and settings. The *monitor* connection
+//! fills the pages, so they work while a statement runs. Both are opened when first needed, with
+//! the password given at sign-in, so the server checks the role again each time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -138,7 +138,8 @@ impl Session {
         }
     }
 
-    /// Runs the user's text, and never repeats it. It is cancelled by [`Session::cancel`], or when `abandoned` resolves.
+    /// Runs the user's text, and never repeats it. It is cancelled by [`Session::cancel`], or when
+    /// `abandoned` resolves.
     pub async fn execute(
         &self,
         target: &Target,

@@ -42,12 +42,14 @@ impl Drop for Entry {
     }
 }
 
-/// A token is 122 random bits. The map's hash is keyed, so the time of a lookup says nothing about other tokens.
+/// A token is 122 random bits. The map's hash is keyed, so the time of a lookup says nothing about
+/// other tokens.
 #[derive(Default)]
 pub struct Sessions(Mutex<HashMap<Uuid, Entry>>);
 
 impl Sessions {
-    /// Returns the token. When full, the role with the most sessions loses its least recently used one.
+    /// Returns the token. When full, the role with the most sessions loses its least recently used
+    /// one.
     pub fn insert(&self, session: Session, now: Instant) -> Uuid {
         let mut entries = self.0.lock();
         if entries.len() == MAXIMUM_SESSIONS {
@@ -63,7 +65,8 @@ impl Sessions {
         token
     }
 
-    /// A session only serves the address that signed in, because access rules were checked for that address.
+    /// A session only serves the address that signed in, because access rules were checked for that
+    /// address.
     pub fn get(&self, token: Uuid, address: IpAddr, now: Instant) -> Option<Arc<Session>> {
         let mut entries = self.0.lock();
         let entry = entries.get_mut(&token)?;

@@ -1,7 +1,8 @@
 //! `quorate demo`: a multi-region cluster on one machine, with fault injection.
 //!
-//! Nodes are child processes with TLS and their own data. Every link between two nodes passes through a relay in this process,
-//! which `\demo` commands delay or cut. Nodes stop with the demo, and a temporary directory is removed unless it is killed.
+//! Nodes are child processes with TLS and their own data. Every link between two nodes passes
+//! through a relay in this process, which `\demo` commands delay or cut. Nodes stop with the demo,
+//! and a temporary directory is removed unless it is killed.
 
 mod console;
 mod nodes;

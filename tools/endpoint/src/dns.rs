@@ -1,7 +1,7 @@
 //! An authoritative DNS server for `writer.ZONE`, `reader.ZONE` and `TAG.tag.ZONE`.
 //!
-//! A service without a node is answered with SERVFAIL, because resolvers would cache an empty answer.
-//! The zone's name server, `ns.ZONE`, has the address at which this endpoint is asked.
+//! A service without a node is answered with SERVFAIL, because resolvers would cache an empty
+//! answer. The zone's name server, `ns.ZONE`, has the address at which this endpoint is asked.
 
 mod udp;
 

@@ -5,8 +5,8 @@
 //!                                                 └──▶ dns   ◀── resolvers
 //! ```
 //!
-//! The endpoint stores nothing and holds no credentials, so any number of them can run side by side. Only `router`
-//! decides where connections go, and it does no I/O.
+//! The endpoint stores nothing and holds no credentials, so any number of them can run side by
+//! side. Only `router` decides where connections go, and it does no I/O.
 
 mod acknowledgement;
 mod config;

@@ -98,7 +98,8 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// Waits until a seed answers, and publishes the first routes. Also returns the id of the global database.
+    /// Waits until a seed answers, and publishes the first routes. Also returns the id of the
+    /// global database.
     pub(crate) async fn bootstrap(
         config: &Config,
         routes: watch::Sender<Arc<Routes>>,

@@ -1,4 +1,5 @@
-//! The TCP proxy. It reads a client's unencrypted first packets, picks a node, and then only copies bytes.
+//! The TCP proxy. It reads a client's unencrypted first packets, picks a node, and then only copies
+//! bytes.
 //!
 //! The client receives nothing until a node has responded, so the proxy can retry on another node
 //! until then.
@@ -279,7 +280,8 @@ async fn read_packet(client: &mut TcpStream) -> io::Result<Packet> {
     timeout(PACKET_TIMEOUT, packets::read(client)).await?
 }
 
-/// Connects and sends the packet. If the packet is complete, waits until the node's answer can be read.
+/// Connects and sends the packet. If the packet is complete, waits until the node's answer can be
+/// read.
 async fn connect_and_send(address: &str, packet: &Packet) -> io::Result<TcpStream> {
     let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     configure(&stream);

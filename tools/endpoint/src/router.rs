@@ -1,8 +1,8 @@
 //! Turns the nodes' topology documents into routes. A state machine without I/O.
 //!
-//! A node's role and readiness are taken only from its own document. What it says about other nodes serves to discover
-//! them. A node is *usable* if it answered the last poll, is ready, is in the highest epoch ever seen, and its cluster was
-//! not removed.
+//! A node's role and readiness are taken only from its own document. What it says about other nodes
+//! serves to discover them. A node is *usable* if it answered the last poll, is ready, is in the
+//! highest epoch ever seen, and its cluster was not removed.
 //!
 //! | service | usable nodes |
 //! | --- | --- |
@@ -12,9 +12,10 @@
 //!
 //! If the preferred region has candidates, only they count.
 //!
-//! Example: A is primary in epoch 1 and loses its link to standby B, which is promoted to epoch 2. A still reports itself
-//! as primary. After one answer from B, nothing goes to A. If B then crashes, connections wait: the epoch never goes
-//! back, because commits on A would be lost when it rejoins.
+//! Example: A is primary in epoch 1 and loses its link to standby B, which is promoted to epoch 2.
+//! A still reports itself as primary. After one answer from B, nothing goes to A. If B then
+//! crashes, connections wait: the epoch never goes back, because commits on A would be lost when it
+//! rejoins.
 
 mod members;
 
@@ -59,8 +60,9 @@ struct Report {
 struct Target {
     is_seed: bool,
     report: Option<Report>,
-    /// The first and the last of the failures since the last answer. Silence is measured between them, not up to the
-    /// present, so that a pause of this process does not count against the nodes.
+    /// The first and the last of the failures since the last answer. Silence is measured between
+    /// them, not up to the present, so that a pause of this process does not count against the
+    /// nodes.
     failing: Option<(Instant, Instant)>,
 }
 
@@ -302,7 +304,8 @@ fn writers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
     let writers = select(usable, |report| report.role == ClusterRole::Primary);
     let clusters: BTreeSet<&String> = writers.iter().map(|report| &report.key.cluster).collect();
     let is_switching = usable.iter().any(|report| report.role == ClusterRole::Switching);
-    // Two standbys that were promoted independently can share an epoch. Writes to either may be lost.
+    // Two standbys that were promoted independently can share an epoch. Writes to either may be
+    // lost.
     if is_switching || clusters.len() > 1 { Vec::new() } else { writers }
 }
 

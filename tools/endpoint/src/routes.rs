@@ -57,8 +57,9 @@ impl Routes {
         self.backends.get(service).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a connection that was routed in `epoch` may stay open. Nodes that merely get no new connections keep
-    /// theirs, so that a drain or an abandoned switchover interrupts no transaction.
+    /// Whether a connection that was routed in `epoch` may stay open. Nodes that merely get no new
+    /// connections keep theirs, so that a drain or an abandoned switchover interrupts no
+    /// transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

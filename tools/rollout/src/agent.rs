@@ -1,10 +1,11 @@
 //! Observes and restarts one node, on that node's host.
 //!
-//! For this host the runner calls [`Agent::handle`]. For another it runs `quorate rollout-agent` there, with one JSON
-//! [`Request`] on standard input, so no path passes through a remote shell and the node's command token stays on its host.
+//! For this host the runner calls [`Agent::handle`]. For another it runs `quorate rollout-agent`
+//! there, with one JSON [`Request`] on standard input, so no path passes through a remote shell and
+//! the node's command token stays on its host.
 //!
-//! The agent needs nothing from the node's binary but the status document and the drain command, which the first release has.
-//! Its files are in `rollout/` in the data directory.
+//! The agent needs nothing from the node's binary but the status document and the drain command,
+//! which the first release has. Its files are in `rollout/` in the data directory.
 
 pub mod binary;
 pub mod process;

@@ -68,7 +68,8 @@ pub async fn succeed(
     if output.status.success() { Ok(output.stdout) } else { Err(output.summary) }
 }
 
-/// Replaces placeholders such as `{binary}` in each argument. Inserted values are not searched again.
+/// Replaces placeholders such as `{binary}` in each argument. Inserted values are not searched
+/// again.
 pub fn substitute(arguments: &[String], values: &[(&str, &str)]) -> Vec<String> {
     let substitute = |argument: &String| {
         let (mut result, mut rest) = (String::new(), argument.as_str());

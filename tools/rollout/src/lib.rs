@@ -17,9 +17,10 @@
 //! | [`agent`] | observes, stops and starts one node |
 //! | [`options`] | which start options green takes from blue, and which must agree |
 //!
-//! The state is saved before each action, and every action can be repeated. If the command is killed after it has stopped
-//! node 2, the next run finds the stage `restart` in the state file and no process on the data directory. It starts the
-//! node from the command line that the agent recorded before the stop.
+//! The state is saved before each action, and every action can be repeated. If the command is
+//! killed after it has stopped node 2, the next run finds the stage `restart` in the state file and
+//! no process on the data directory. It starts the node from the command line that the agent
+//! recorded before the stop.
 
 pub mod agent;
 mod command;

@@ -1,4 +1,5 @@
-//! The decisions of a rollout: a state machine that takes the time and observations and returns the next step.
+//! The decisions of a rollout: a state machine that takes the time and observations and returns the
+//! next step.
 //!
 //! ```text
 //!           ┌──────────── next node ◀─────────────┐
@@ -9,7 +10,8 @@
 //! - A ring begins only when every cluster of the rings before it is done.
 //! - One node of one cluster is restarted at a time, and only while all other nodes are healthy.
 //! - A node is drained only within a maintenance window. A rollback does not wait for one.
-//! - The cluster version is held before the second node is upgraded, and finalized only after the last ring.
+//! - The cluster version is held before the second node is upgraded, and finalized only after the
+//!   last ring.
 
 mod rollback;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The data that an agent reports about a node.
 //!
-//! [`Status`] is the part of a node's status document that is needed here. It must be readable from every release that can be
-//! upgraded, so fields that the first release lacks are optional.
+//! [`Status`] is the part of a node's status document that is needed here. It must be readable from
+//! every release that can be upgraded, so fields that the first release lacks are optional.
 
 use std::path::PathBuf;
 

@@ -149,7 +149,8 @@ fn begin(
     Ok(ClusterProgress { id, hold, ..ClusterProgress::default() })
 }
 
-/// The ring's tag: from the policy or from the nodes' `--tags`, which must not contradict each other.
+/// The ring's tag: from the policy or from the nodes' `--tags`, which must not contradict each
+/// other.
 fn tag(
     policy: &Policy,
     spec: &ClusterSpec,

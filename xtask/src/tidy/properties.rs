@@ -1,7 +1,7 @@
 //! Every property must be both upheld by code and checked by a test.
 //!
-//! `docs/internals/properties.md` defines them in rows that begin `| **D1** |`. Code carries `Upholds: D1`, tests `Checks: D1`. A row
-//! that says `not built yet` needs neither.
+//! `docs/internals/properties.md` defines them in rows that begin `| **D1** |`. Code carries
+//! `Upholds: D1`, tests `Checks: D1`. A row that says `not built yet` needs neither.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Every test is run by a tier.
 //!
-//! A test could escape in four ways: its target is in no tier, no tested target includes its file, it is a documentation
-//! example in a crate without doc tests, or it is a part of `tests/run` that nothing names. `words` refuses ignored tests.
+//! A test could escape in four ways: its target is in no tier, no tested target includes its file,
+//! it is a documentation example in a crate without doc tests, or it is a part of `tests/run` that
+//! nothing names. `words` refuses ignored tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

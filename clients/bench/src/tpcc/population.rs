@@ -119,7 +119,8 @@ pub(crate) fn customers(
     vec![customers, history]
 }
 
-/// The orders of a district, one of each customer, in random order; the last ones are not delivered.
+/// The orders of a district, one of each customer, in random order; the last ones are not
+/// delivered.
 pub(crate) fn orders(tpcc: Tpcc, random: &mut StdRng, warehouse: i32, district: i32) -> Vec<Batch> {
     let (mut orders, mut lines) = (Batch::new("tpcc_orders"), Batch::new("tpcc_order_line"));
     let mut open = Batch::new("tpcc_new_order");

@@ -1,4 +1,5 @@
-//! The five transactions (clauses 2.4 to 2.8), one statement at a time over the protocol, as an application would.
+//! The five transactions (clauses 2.4 to 2.8), one statement at a time over the protocol, as an
+//! application would.
 //!
 //! The contended rows (warehouse, district) are updated as late as the transaction allows.
 

@@ -14,7 +14,8 @@ use super::NodeRouter;
 use crate::message::{Owner, Request, Response};
 use crate::table::RowLocks;
 
-/// A release follows at most this many transfers. Shards can move in opposite directions, so it could otherwise loop.
+/// A release follows at most this many transfers. Shards can move in opposite directions, so it
+/// could otherwise loop.
 const MAXIMUM_HOPS: u8 = 4;
 
 /// A transfer under way. Drop it when another node leads the shard or the transfer has failed.
@@ -74,7 +75,8 @@ impl Drop for Departing {
 }
 
 impl NodeRouter {
-    /// Copies the shard's row locks to `to`, and rejects requests for them from now on. Needs cluster version 3.
+    /// Copies the shard's row locks to `to`, and rejects requests for them from now on. Needs
+    /// cluster version 3.
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);

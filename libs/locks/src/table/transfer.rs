@@ -37,8 +37,8 @@ fn is_for_row(claim: &Claim) -> bool {
 }
 
 impl LockTable {
-    /// The row locks on the keys that `belongs` accepts. If they take more than `maximum_bytes`, the owners that hold the most
-    /// are left out.
+    /// The row locks on the keys that `belongs` accepts. If they take more than `maximum_bytes`,
+    /// the owners that hold the most are left out.
     pub fn export(&self, belongs: impl Fn(&[u8]) -> bool, maximum_bytes: usize) -> RowLocks {
         let mut locks: Vec<(&Bytes, &Lock)> =
             self.locks.iter().filter(|(key, _)| belongs(key)).collect();

@@ -1,7 +1,8 @@
 //! The clock of a running node.
 //!
-//! Until it is calibrated it follows the wall clock forward and keeps counting when the wall clock is set back. Once
-//! calibrated it ignores the wall clock and extrapolates cluster time from the hardware counter.
+//! Until it is calibrated it follows the wall clock forward and keeps counting when the wall clock
+//! is set back. Once calibrated it ignores the wall clock and extrapolates cluster time from the
+//! hardware counter.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -13,7 +14,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Clock, machine_time};
 
-/// A clock that is ahead of the wall clock runs slow by one part in this many, until the wall clock has caught up.
+/// A clock that is ahead of the wall clock runs slow by one part in this many, until the wall clock
+/// has caught up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
 /// `SystemClock::anchor` is updated only in steps of at least this size, so that most clock
 /// readings need no write to it.
@@ -96,7 +98,8 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// `error_nanos` is the error bound before calibration: zero for a process that compares times only with itself.
+    /// `error_nanos` is the error bound before calibration: zero for a process that compares times
+    /// only with itself.
     pub fn new(error_nanos: u64) -> SystemClock {
         SystemClock { error_nanos, ..SystemClock::default() }
     }

@@ -110,8 +110,8 @@ impl Peer {
 
     /// Calls `send` on the current connection; `None` while connecting.
     ///
-    /// The state stays locked during the call. Otherwise the connection could be replaced, found idle and closed between
-    /// choosing it and sending on it.
+    /// The state stays locked during the call. Otherwise the connection could be replaced, found
+    /// idle and closed between choosing it and sending on it.
     pub fn try_send<T>(
         &self,
         send: impl FnOnce(&Arc<Link>, Path) -> Result<T, Refusal>,
@@ -123,7 +123,8 @@ impl Peer {
         }
     }
 
-    /// As [`Peer::try_send`], but waits for an attempt that is under way. Calls `send` at most once.
+    /// As [`Peer::try_send`], but waits for an attempt that is under way. Calls `send` at most
+    /// once.
     pub async fn send<T>(
         &self,
         send: impl Fn(&Arc<Link>, Path) -> Result<T, Refusal>,

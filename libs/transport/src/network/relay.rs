@@ -5,8 +5,9 @@
 //!  dialer ══ stream(target) ═══▶ relay ═══════════ TCP ══════════▶ target     TLS, hello and frames, end to end
 //! ```
 //!
-//! The relay copies bytes to the address it knows for the target, which sees an ordinary connection. Both ends check each
-//! other's certificate, so a relay can neither read nor forge traffic. Both legs are direct: paths have no loops.
+//! The relay copies bytes to the address it knows for the target, which sees an ordinary
+//! connection. Both ends check each other's certificate, so a relay can neither read nor forge
+//! traffic. Both legs are direct: paths have no loops.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,5 @@
-//! PostgreSQL's default abbreviations of time zones: seconds east of UTC, and whether it is daylight saving time.
+//! PostgreSQL's default abbreviations of time zones: seconds east of UTC, and whether it is
+//! daylight saving time.
 
 /// Sorted by abbreviation.
 pub(super) static ABBREVIATIONS: &[(&str, i32, bool)] = &[

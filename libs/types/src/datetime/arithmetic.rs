@@ -129,7 +129,8 @@ pub fn timestamp_plus_interval(timestamp: i64, interval: &Interval) -> SqlResult
     )
 }
 
-/// Months and days are added to the local time, so that the hour stays when daylight saving time changes.
+/// Months and days are added to the local time, so that the hour stays when daylight saving time
+/// changes.
 pub fn timestamptz_plus_interval(
     timestamp: i64,
     interval: &Interval,

@@ -62,7 +62,8 @@ fn not_recognized(name: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
 }
 
-/// Splits a POSIX zone into its abbreviation, its offset in seconds east, and its daylight saving part.
+/// Splits a POSIX zone into its abbreviation, its offset in seconds east, and its daylight saving
+/// part.
 fn posix_parts(name: &str) -> Option<(&str, i32, &str)> {
     let (abbreviation, rest) = match name.strip_prefix('<') {
         Some(quoted) => quoted.split_once('>')?,
@@ -109,7 +110,8 @@ impl Zone {
         })
     }
 
-    /// As [`Zone::parse`], but an IANA name wins over an abbreviation: as a setting, `CET` has summer time.
+    /// As [`Zone::parse`], but an IANA name wins over an abbreviation: as a setting, `CET` has
+    /// summer time.
     pub fn parse_setting(name: &str) -> SqlResult<Zone> {
         LAST_SETTING.with(|cache| {
             cached(cache, name, |name| Zone::named(name).or_else(|| Zone::abbreviated(name)))

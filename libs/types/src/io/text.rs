@@ -23,7 +23,8 @@ use crate::numeric::{Numeric, trim};
 use crate::oid::{self, Oid};
 use crate::{Array, Datum, datetime, ltree, money, network, range, sqlstate, text_search, vector};
 
-/// Reads the text form of a value and fits it to the type modifier, as a literal or a parameter does.
+/// Reads the text form of a value and fits it to the type modifier, as a literal or a parameter
+/// does.
 pub fn input(
     type_oid: Oid,
     text: &str,
@@ -372,7 +373,8 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
     }
 }
 
-/// Writes an `oid` or a `reg*` value. Only built-in types have names here; other objects appear as numbers.
+/// Writes an `oid` or a `reg*` value. Only built-in types have names here; other objects appear as
+/// numbers.
 fn write_oid(type_oid: Oid, value: Oid, out: &mut String) {
     match type_oid {
         oid::REGTYPE

@@ -1,4 +1,5 @@
-//! `ltxtquery`: a Boolean condition on the labels of a path, such as `Europe & Russia*@ & !Transportation`.
+//! `ltxtquery`: a Boolean condition on the labels of a path, such as `Europe & Russia*@ &
+//! !Transportation`.
 
 use std::fmt;
 

@@ -322,7 +322,8 @@ impl Digits {
     }
 }
 
-/// Long division of integers in groups (Knuth, The Art of Computer Programming 2, 4.3.1, algorithm D).
+/// Long division of integers in groups (Knuth, The Art of Computer Programming 2, 4.3.1, algorithm
+/// D).
 fn divide_groups(dividend: &[u16], divisor: &[u16]) -> GroupVec {
     let base = u64::from(GROUP_BASE);
     if divisor.len() == 1 {

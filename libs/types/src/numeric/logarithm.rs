@@ -1,4 +1,5 @@
-//! Logarithms. The result's scale is chosen from an estimate of its size, so that 16 digits are significant.
+//! Logarithms. The result's scale is chosen from an estimate of its size, so that 16 digits are
+//! significant.
 
 use super::digits::{Digits, GROUP_BASE, GROUP_DIGITS};
 use super::functions::square_root;
@@ -95,7 +96,8 @@ pub(super) fn logarithm_exponent(value: &Digits) -> i32 {
 
 /// `ln(value)` rounded to `scale`; `value` is positive.
 ///
-/// Square roots bring the value near 1, where `ln x = 2 (z + z³/3 + z⁵/5 …)` with `z = (x−1)/(x+1)` converges fast.
+/// Square roots bring the value near 1, where `ln x = 2 (z + z³/3 + z⁵/5 …)` with `z = (x−1)/(x+1)`
+/// converges fast.
 pub(super) fn natural_logarithm(value: &Digits, scale: i32) -> Digits {
     let one = Digits::from_mantissa(1, 0);
     let (low, high) = (Digits::from_mantissa(9, 1), Digits::from_mantissa(11, 1));

@@ -99,7 +99,8 @@ fn power_special(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
     Ok(if base.signum() < 0 && odd { Numeric::negative_infinity() } else { Numeric::infinity() })
 }
 
-/// `e^value` rounded to `scale`: the argument is halved until a Taylor series converges fast, and squared back.
+/// `e^value` rounded to `scale`: the argument is halved until a Taylor series converges fast, and
+/// squared back.
 fn exponential(value: &Digits, scale: i32) -> SqlResult<Digits> {
     let mut size = to_float(value);
     if size.abs() >= EXP_LIMIT {

@@ -104,7 +104,8 @@ impl ConfigFile {
         Ok(settings)
     }
 
-    /// Matches the keys of `table` with the options of `command`, and its tables with the subcommands of `root`.
+    /// Matches the keys of `table` with the options of `command`, and its tables with the
+    /// subcommands of `root`.
     fn collect<'a>(
         &self,
         table: &'a DeTable<'a>,

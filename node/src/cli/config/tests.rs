@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::*;
 use crate::cli::{self, StartOptions};
 
-/// Parses `quorate ARGUMENTS --config FILE`. The file's directory is written as `DIR` in the result.
+/// Parses `quorate ARGUMENTS --config FILE`. The file's directory is written as `DIR` in the
+/// result.
 fn run(contents: &[u8], arguments: &[&str]) -> Result<(CommandLine, String), String> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("quorate.toml");

@@ -27,7 +27,8 @@ impl Concurrency {
 
 #[derive(Clone, Debug, Args)]
 pub struct TransactionOptions {
-    /// The default of quorate.concurrency for this node's sessions. Use locking for applications without retry loops.
+    /// The default of quorate.concurrency for this node's sessions. Use locking for applications
+    /// without retry loops.
     #[arg(
         long,
         env = "QUORATE_CONCURRENCY",
@@ -47,16 +48,20 @@ pub struct TransactionOptions {
     /// Memory a transaction may use for its writes before they spill to disk, at most 64MiB.
     #[arg(long, env = "QUORATE_TRANSACTION_MEMORY", default_value = "64MiB", value_parser = parse_memory, value_name = "SIZE", help_heading = "Transactions")]
     pub transaction_memory: u64,
-    /// How long old row versions stay readable without a snapshot that pins them, for AS OF SYSTEM TIME.
+    /// How long old row versions stay readable without a snapshot that pins them, for AS OF SYSTEM
+    /// TIME.
     #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub version_retention: Duration,
-    /// How long the COMMIT of a large transaction may make no progress before other nodes abort or complete it.
+    /// How long the COMMIT of a large transaction may make no progress before other nodes abort or
+    /// complete it.
     #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub large_commit_lease: Duration,
-    /// How long this node keeps the row and table locks of a locking session that has died or hangs, 3s to 1h.
+    /// How long this node keeps the row and table locks of a locking session that has died or
+    /// hangs, 3s to 1h.
     #[arg(long, env = "QUORATE_LOCK_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("3s", "1h"), value_name = "TIME", help_heading = "Transactions")]
     pub lock_lease: Duration,
-    /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic writers, 2s to 15s.
+    /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic
+    /// writers, 2s to 15s.
     #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
     pub ddl_lease: Duration,
     /// How long the advisory locks of this node's sessions stay held after the node dies or is

@@ -1,7 +1,8 @@
 //! Turns the locks and dependencies of a DDL statement into its transaction's conflict checks.
 //!
-//! Objects are ordered through their descriptor rows, as a foreign key orders parent and child: a new dependent takes
-//! a key share on the row, and ACCESS EXCLUSIVE writes it exclusively. Rows are ordered by [`crate::transaction::table_locks`].
+//! Objects are ordered through their descriptor rows, as a foreign key orders parent and child: a
+//! new dependent takes a key share on the row, and ACCESS EXCLUSIVE writes it exclusively. Rows are
+//! ordered by [`crate::transaction::table_locks`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

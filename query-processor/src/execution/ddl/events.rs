@@ -1,7 +1,8 @@
 //! Records DDL in the event log, and shows the log as `sys.events`.
 //!
-//! The event is a write of the statement's own transaction, so it commits or rolls back with it. It is described from the
-//! changed descriptors and never from the statement's text, which may hold passwords and other secrets.
+//! The event is a write of the statement's own transaction, so it commits or rolls back with it. It
+//! is described from the changed descriptors and never from the statement's text, which may hold
+//! passwords and other secrets.
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
@@ -18,8 +19,9 @@ use crate::services::events::{Author, Event, Log};
 /// An event names this many objects, and counts the rest.
 const NAMED_OBJECTS: usize = 10;
 
-/// Adds the statement's event to its transaction, unless it changes only temporary objects or nothing. The event of a statement
-/// that starts a `job` has a key by which the job can [`retract`] it.
+/// Adds the statement's event to its transaction, unless it changes only temporary objects or
+/// nothing. The event of a statement that starts a `job` has a key by which the job can [`retract`]
+/// it.
 pub fn record(
     environment: &StatementEnvironment,
     statement: &Statement,
@@ -59,7 +61,8 @@ pub fn record(
     environment.transaction.write(Log::Definitions.insertion(event, unique))
 }
 
-/// Deletes the event of a statement whose job has failed, in the transaction that undoes the statement.
+/// Deletes the event of a statement whose job has failed, in the transaction that undoes the
+/// statement.
 pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
     if !environment.services.allows(ClusterVersion::V3) {
         return Ok(());

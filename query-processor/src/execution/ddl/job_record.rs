@@ -1,4 +1,5 @@
-//! The stored record of a schema change job, keyed by the OID of its object: a format byte, then the job.
+//! The stored record of a schema change job, keyed by the OID of its object: a format byte, then
+//! the job.
 
 use std::sync::Arc;
 use std::time::Duration;

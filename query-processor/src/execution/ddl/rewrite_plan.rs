@@ -106,7 +106,8 @@ impl RewritePlan {
     }
 }
 
-/// Whether converted values may depend on settings that the session has changed. A job runs with the defaults.
+/// Whether converted values may depend on settings that the session has changed. A job runs with
+/// the defaults.
 fn depends_on_session(
     environment: &StatementEnvironment,
     old: &Relation,

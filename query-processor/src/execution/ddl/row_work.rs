@@ -335,7 +335,8 @@ fn qualified(environment: &StatementEnvironment, relation: &Relation) -> String 
     catalog::qualified(schema.map_or("public", |schema| schema.name.as_str()), &relation.name)
 }
 
-/// The FROM item for the rows that a table's constraints cover: its partitions', but not its inheritance children's.
+/// The FROM item for the rows that a table's constraints cover: its partitions', but not its
+/// inheritance children's.
 fn own_rows(environment: &StatementEnvironment, relation: &Relation) -> String {
     let only = if relation.is_partitioned() { "" } else { "ONLY " };
     format!("{only}{}", qualified(environment, relation))

@@ -136,7 +136,8 @@ fn has_changed(environment: &StatementEnvironment, names: &[&str]) -> bool {
     environment.session.with_settings(differs)
 }
 
-/// Whether a job could evaluate the index or CHECK constraint `object` differently from the session.
+/// Whether a job could evaluate the index or CHECK constraint `object` differently from the
+/// session.
 pub fn object_needs_session(
     environment: &StatementEnvironment,
     effects: &DdlEffects,

@@ -7,7 +7,8 @@ use types::Oid;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 
 impl StatementEnvironment {
-    /// The environment of a called function. `role` is its owner, if it runs with the owner's rights.
+    /// The environment of a called function. `role` is its owner, if it runs with the owner's
+    /// rights.
     pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
         let mut inner = self.without_view();
         if let Some(role) = role {

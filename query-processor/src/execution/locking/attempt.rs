@@ -25,7 +25,8 @@ use crate::transaction::{Mark, Transaction};
 
 /// A statement fails with 40001 after this many runs.
 pub const MAXIMUM_ATTEMPTS: usize = 1_000;
-/// In a cluster a new snapshot costs a round trip, so the statements of a function share one for this long.
+/// In a cluster a new snapshot costs a round trip, so the statements of a function share one for
+/// this long.
 const FUNCTION_SNAPSHOT_AGE: Duration = Duration::from_millis(10);
 
 /// Where a statement that can be run again is executed.
@@ -55,7 +56,8 @@ struct State {
     /// `seen` is complete. A run can end before it has read all rows.
     has_seen_all: bool,
     candidates: Option<Candidates>,
-    /// The tables in which rows got new keys between the candidates' snapshot and this run's; read when first needed.
+    /// The tables in which rows got new keys between the candidates' snapshot and this run's; read
+    /// when first needed.
     key_changes: Option<BTreeSet<TableId>>,
 }
 
@@ -130,7 +132,8 @@ impl Attempt {
         self.state.lock().restart.is_some()
     }
 
-    /// Returns whether the statement will run again. `keeps_candidates` is false if its table was redefined.
+    /// Returns whether the statement will run again. `keeps_candidates` is false if its table was
+    /// redefined.
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
         if !keeps_candidates {
@@ -207,7 +210,8 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     Ok(())
 }
 
-/// Takes locks from inside the executor. A statement that must not block fails instead, and later waits in `wait_mode`.
+/// Takes locks from inside the executor. A statement that must not block fails instead, and later
+/// waits in `wait_mode`.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],

@@ -6,7 +6,8 @@
 //! | locking, REPEATABLE READ or SERIALIZABLE | wait | wait | 40001 at once |
 //! | locking, READ COMMITTED | wait | wait | the statement runs again |
 //!
-//! SKIP LOCKED skips a changed row in the first and the last case: it was locked while the statement ran.
+//! SKIP LOCKED skips a changed row in the first and the last case: it was locked while the
+//! statement ran.
 
 use bytes::Bytes;
 use catalog::Relation;
@@ -59,7 +60,8 @@ fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]
     keys.iter().filter(is_shared).cloned().collect()
 }
 
-/// Starts the validation of keys that were just locked. Returns those that may differ from the statement's snapshot.
+/// Starts the validation of keys that were just locked. Returns those that may differ from the
+/// statement's snapshot.
 fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
     let (snapshot, latest) = (environment.snapshot(), environment.transaction.tau_start());
     if let Some((mut timestamps, class)) = environment.transaction.timestamps().zip(class_of(mode))
@@ -238,7 +240,8 @@ impl Locks for StatementEnvironment {
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
-            // A node of release 0.2.0 moves rows without a marker. The upgrade may have been finalized during the wait.
+            // A node of release 0.2.0 moves rows without a marker. The upgrade may have been
+            // finalized during the wait.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

@@ -159,7 +159,8 @@ fn is_redefined(
     Ok(false)
 }
 
-/// Whether a transaction with one snapshot is about to write or lock rows of a table that was altered after it.
+/// Whether a transaction with one snapshot is about to write or lock rows of a table that was
+/// altered after it.
 pub fn writes_redefined_table(
     environment: &StatementEnvironment,
     plan: &Statement,

@@ -181,7 +181,8 @@ async fn request_locks(
     mode: Mode,
     wait: Wait,
 ) -> SqlResult<Outcome> {
-    // The first round never waits, so that the clock and the settings are read only for a real wait.
+    // The first round never waits, so that the clock and the settings are read only for a real
+    // wait.
     let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
     let is_ordered = wait != Wait::No && keys.len() > 1;
     if !is_ordered
@@ -337,7 +338,8 @@ async fn check_for_deadlock(
     Ok(())
 }
 
-/// Takes permits for a transaction that has read nothing yet, and moves its snapshot past their earlier holders.
+/// Takes permits for a transaction that has read nothing yet, and moves its snapshot past their
+/// earlier holders.
 pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -353,7 +355,8 @@ pub async fn refresh_with_permits(
     Ok(())
 }
 
-/// Queues an optimistic transaction for a hot key, unless the wait would be long or circular. Returns whether it has the permit.
+/// Queues an optimistic transaction for a hot key, unless the wait would be long or circular.
+/// Returns whether it has the permit.
 pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> SqlResult<bool> {
     let mut request =
         new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);

@@ -1,4 +1,5 @@
-//! Runs a function's statement in a locking transaction: its snapshot, its table locks and its restarts.
+//! Runs a function's statement in a locking transaction: its snapshot, its table locks and its
+//! restarts.
 
 use std::sync::Arc;
 

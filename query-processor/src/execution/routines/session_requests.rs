@@ -1,7 +1,7 @@
 //! Requests from a running function to its session: DDL, SET, cursors and a procedure's COMMIT.
 //!
-//! The function runs on a worker thread while the connection task waits. That task serves the request and publishes the catalog and
-//! the transaction that apply afterwards.
+//! The function runs on a worker thread while the connection task waits. That task serves the
+//! request and publishes the catalog and the transaction that apply afterwards.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};

@@ -167,7 +167,8 @@ impl Call {
         Arc::new(atomic)
     }
 
-    /// The plan of a statement for these variables. Unless it reads a table, it is valid for all their values.
+    /// The plan of a statement for these variables. Unless it reads a table, it is valid for all
+    /// their values.
     fn plan(&self, source: Source<'_>, variables: &[Binding]) -> SqlResult<Planned> {
         let mut key = match source {
             Source::Text(sql) => sql.to_owned(),
@@ -571,7 +572,8 @@ impl Host for Call {
 
     fn mark(&self) -> procedures::Mark {
         let environment = self.environment();
-        // A stable function keeps the view of its caller's statement, but may call functions that write.
+        // A stable function keeps the view of its caller's statement, but may call functions that
+        // write.
         if self.volatile {
             self.begin_statement();
         } else {

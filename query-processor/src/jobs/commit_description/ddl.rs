@@ -1,4 +1,5 @@
-//! Derives DDL from the descriptors before and after a commit. The journals do not hold the statements.
+//! Derives DDL from the descriptors before and after a commit. The journals do not hold the
+//! statements.
 //!
 //! Each new descriptor is compared with the result of the derived statements. If they differ, the
 //! script fails at that transaction.
@@ -257,7 +258,8 @@ pub fn plan<'a>(
 
 impl<'a> Planner<'a> {
     fn add(&mut self, step: Step, statement: String) {
-        // psql would read the bound of a slice such as `a[1:"PORT"]` as one of its variables, but leaves constants alone.
+        // psql would read the bound of a slice such as `a[1:"PORT"]` as one of its variables, but
+        // leaves constants alone.
         let has_bound = statement.contains(":\"") || statement.contains(":'");
         let statement = match has_bound && statement.contains('[') && !statement.starts_with("DO ")
         {

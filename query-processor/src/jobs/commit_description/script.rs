@@ -1,7 +1,8 @@
 //! Writes the psql script that replays the lost commits.
 //!
-//! Each transaction first deletes the old versions of all its rows and then inserts the new ones, so unique values may move
-//! between rows in any order. Foreign keys and triggers are off, because the commit already holds their effects.
+//! Each transaction first deletes the old versions of all its rows and then inserts the new ones,
+//! so unique values may move between rows in any order. Foreign keys and triggers are off, because
+//! the commit already holds their effects.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,6 +1,7 @@
 //! The first pass of an online table rewrite: all rows of one snapshot.
 //!
-//! It takes the [bulk path](crate::execution::bulk_load), unless a constraint has to search the new rows.
+//! It takes the [bulk path](crate::execution::bulk_load), unless a constraint has to search the new
+//! rows.
 
 use std::sync::Arc;
 

@@ -1,15 +1,18 @@
 //! Cluster-wide advisory locks, stored as system rows and held under the node's lease.
 //!
-//! 1. Taking a lock, queueing for it and releasing it are small transactions on its [row](super::rows). Of two concurrent
-//!    ones, one loses the conflict and retries.
+//! 1. Taking a lock, queueing for it and releasing it are small transactions on its
+//!    [row](super::rows). Of two concurrent ones, one loses the conflict and retries.
 //! 2. A waiter polls the row in local storage, and commits again once nothing blocks it.
-//! 3. A session's entries are valid as long as its node's lease, which is renewed while any session has locks. A lease
-//!    counts as expired only when the clock's bounds make that certain.
-//! 4. A node that cannot renew its lease terminates its lock holders before other nodes may revoke the lease.
-//! 5. A waiter searches for a deadlock every second. It fails with 40P01 if it is the greatest [`LockOwner`] in the cycle.
+//! 3. A session's entries are valid as long as its node's lease, which is renewed while any session
+//!    has locks. A lease counts as expired only when the clock's bounds make that certain.
+//! 4. A node that cannot renew its lease terminates its lock holders before other nodes may revoke
+//!    the lease.
+//! 5. A waiter searches for a deadlock every second. It fails with 40P01 if it is the greatest
+//!    [`LockOwner`] in the cycle.
 //!
-//! Example with a crash: node 2 is killed while one of its sessions holds lock 7. Its lease expires. A waiter on node 1 then
-//! finds the lock free, and writes the row without the dead session.
+//! Example with a crash: node 2 is killed while one of its sessions holds lock 7. Its lease
+//! expires. A waiter on node 1 then finds the lock free, and writes the row without the dead
+//! session.
 //!
 //! A session that has lost its locks cannot commit: see [`super::lease`].
 
@@ -110,7 +113,8 @@ impl ClusterLocks {
             .map(|session| Actor::new(services, process_id, session))
     }
 
-    /// Applies `change` to one lock, and commits the row if it differs. `change` runs again for each attempt.
+    /// Applies `change` to one lock, and commits the row if it differs. `change` runs again for
+    /// each attempt.
     fn change<T>(
         services: &Services,
         actor: Actor,
@@ -283,7 +287,8 @@ impl ClusterLocks {
         });
     }
 
-    /// Releases the locks of a session that has ended, in the background, with a retry every second.
+    /// Releases the locks of a session that has ended, in the background, with a retry every
+    /// second.
     pub fn end_session(&self, process_id: i32) {
         let Some(services) = self.services.upgrade() else { return };
         let Some(session) = self.sessions.lock().remove(process_id) else { return };
@@ -291,8 +296,8 @@ impl ClusterLocks {
         let attempts = services.config.advisory_lock_lease.as_secs();
         let services = Arc::downgrade(&services);
         let work = async move {
-            // Retries stop after one lease period. A node that could not commit for that long has lost its lease,
-            // which invalidates the entries.
+            // Retries stop after one lease period. A node that could not commit for that long has
+            // lost its lease, which invalidates the entries.
             for _ in 0..attempts {
                 let services = services.clone();
                 let ended = runtime::spawn_blocking(move || match services.upgrade() {
@@ -333,7 +338,8 @@ impl ClusterLocks {
         all.map(|all| pg_locks_rows(&all)).unwrap_or_default()
     }
 
-    /// Stores a lock that was taken while the node was single. Fails if another node has taken it first.
+    /// Stores a lock that was taken while the node was single. Fails if another node has taken it
+    /// first.
     pub fn adopt(&self, name: LockName, holders: &[Holder<LockOwner>]) -> SqlResult<()> {
         let services = self.services()?;
         let enter = |held: &Holder<LockOwner>| {
@@ -414,7 +420,8 @@ impl ClusterLocks {
     }
 }
 
-/// Terminates a session whose locks are lost or in an unknown state. That releases any locks that it still holds.
+/// Terminates a session whose locks are lost or in an unknown state. That releases any locks that
+/// it still holds.
 fn terminate(services: &Services, process_id: i32, error: &SqlError) {
     tracing::warn!(process_id, %error, "terminating a session that holds advisory locks");
     services.registry.terminate_by_process(process_id);
@@ -436,7 +443,8 @@ async fn keep_lease(services: Weak<Services>, parent: Weak<AdvisoryLocks>, inter
     }
 }
 
-/// Polls a lock that `owner` is queued for, and calls `attempt` whenever it may be free, until that succeeds.
+/// Polls a lock that `owner` is queued for, and calls `attempt` whenever it may be free, until that
+/// succeeds.
 fn wait(
     services: &Services,
     owner: LockOwner,
@@ -455,7 +463,8 @@ fn wait(
         }
         let tau = services.storage.watermark();
         let lock = rows::read(services, &Leases::read(services, tau)?, name, tau)?;
-        // A session that is missing from the queue has no blockers either, and `attempt` queues it again.
+        // A session that is missing from the queue has no blockers either, and `attempt` queues it
+        // again.
         if lock.blockers_of(owner).is_empty() && attempt()? {
             return Ok(());
         }

@@ -140,7 +140,8 @@ impl LocalLocks {
             if let Err(error) = (waiter.interrupted)() {
                 break Err(error);
             }
-            // A session that has ended without cleanup, as after a lost connection, no longer holds its locks.
+            // A session that has ended without cleanup, as after a lost connection, no longer holds
+            // its locks.
             let is_alive = |holder: LockOwner| waiter.registry.contains(holder.process_id);
             state.update(name, |lock| lock.retain_holders(is_alive));
         };
@@ -185,8 +186,8 @@ impl LocalLocks {
         state.locks.values().all(|lock| lock.holders().is_empty()).then(action).is_some()
     }
 
-    /// Removes the holders of each lock and passes them to `publish`. The mutex is held throughout, so a concurrent
-    /// release finds its lock either here or where it was published.
+    /// Removes the holders of each lock and passes them to `publish`. The mutex is held throughout,
+    /// so a concurrent release finds its lock either here or where it was published.
     pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
         self.lock().locks.retain(|name, lock| {
             let holders = lock.take_holders();

@@ -1,10 +1,12 @@
 //! Advisory locks (`pg_advisory_lock` and related functions).
 //!
-//! The locks belong to the node, so a session keeps them when it moves to another query processor. Waiters are granted
-//! in FIFO order. A wait that would deadlock fails with 40P01; `lock_timeout` (55P03), a cancel or a disconnect also end it.
+//! The locks belong to the node, so a session keeps them when it moves to another query processor.
+//! Waiters are granted in FIFO order. A wait that would deadlock fails with 40P01; `lock_timeout`
+//! (55P03), a cancel or a disconnect also end it.
 //!
-//! The `locks` crate has the rules for granting, lease expiry and the deadlock search. This module keeps the state: in memory
-//! on a single node ([`local`]), and in system rows under a lease in a cluster ([`cluster`]).
+//! The `locks` crate has the rules for granting, lease expiry and the deadlock search. This module
+//! keeps the state: in memory on a single node ([`local`]), and in system rows under a lease in a
+//! cluster ([`cluster`]).
 
 mod cluster;
 mod lease;
@@ -37,7 +39,8 @@ const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
 type Lock = ReentrantLock<LockOwner>;
 
-/// A session, with the epoch of the lease that it holds its locks under. It is stored in the rows of its locks.
+/// A session, with the epoch of the lease that it holds its locks under. It is stored in the rows
+/// of its locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 struct LockOwner {
     node: u32,
@@ -151,7 +154,8 @@ impl Drop for HeldLock {
     }
 }
 
-/// The [`LockService`] in the node's process. It moves the in-memory locks to system rows when a second node joins.
+/// The [`LockService`] in the node's process. It moves the in-memory locks to system rows when a
+/// second node joins.
 #[derive(Default)]
 pub struct AdvisoryLocks {
     local: LocalLocks,
@@ -211,7 +215,8 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Starts a task that publishes the in-memory locks if another node joins. It runs while there are any.
+    /// Starts a task that publishes the in-memory locks if another node joins. It runs while there
+    /// are any.
     fn watch_for_join(&self) {
         if let Some(services) = self.services()
             && !self.is_watching.swap(true, Ordering::AcqRel)
@@ -230,9 +235,11 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Stores the in-memory locks if the node is now part of a cluster. Returns `true` if there were none.
+    /// Stores the in-memory locks if the node is now part of a cluster. Returns `true` if there
+    /// were none.
     fn publish_local_locks(&self) -> bool {
-        // The flag is cleared under the mutex, so a lock that is taken afterwards starts a new task.
+        // The flag is cleared under the mutex, so a lock that is taken afterwards starts a new
+        // task.
         if self.local.if_none_held(|| self.is_watching.store(false, Ordering::Release)) {
             return true;
         }

@@ -4,7 +4,8 @@
 //!  locks ‖ 1 ‖ database ‖ key    a [`Lock`]: the holders with their counts, then the wait queue
 //! ```
 //!
-//! A lock without holders and waiters has no row. Reads leave out the sessions whose lease is no longer valid.
+//! A lock without holders and waiters has no row. Reads leave out the sessions whose lease is no
+//! longer valid.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +115,8 @@ mod tests {
             assert!(lock.try_acquire(ONE, Exclusive, scope));
         }
         lock.enqueue(Waiter { owner: TWO, mode: Shared, since: 3 });
-        // Each list: length, node, epoch, process id (zigzag), mode. Then the two counts, or `since` (zigzag).
+        // Each list: length, node, epoch, process id (zigzag), mode. Then the two counts, or
+        // `since` (zigzag).
         let released = [&[1, 1, 5, 18, 1, 2, 1][..], &[1, 2, 6, 18, 0, 6]].concat();
         assert_eq!(stored(&lock), released);
         assert_eq!(loaded(&released, |_| true), lock);

@@ -72,7 +72,8 @@ impl LeasedSessions {
         self.sessions.remove(&process_id)
     }
 
-    /// The sessions that have lost their locks. They stay here until they end, so that their commits stay fenced.
+    /// The sessions that have lost their locks. They stay here until they end, so that their
+    /// commits stay fenced.
     pub fn lost(&self, now: Timestamp) -> Vec<i32> {
         let epoch = self.valid_lease(now).map(|lease| lease.epoch);
         let lost = self.sessions.iter().filter(|(_, holder)| Some(holder.epoch) != epoch);

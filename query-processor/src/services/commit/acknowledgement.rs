@@ -1,7 +1,8 @@
 //! Waits until a commit is durable and visible, with a single wake-up of the connection task.
 //!
-//! The decision arrives on a node thread and visibility on a crossbar thread. Waking the connection is a large part of the cost of a
-//! short commit, so the thread that gets the decision registers the connection's waker for visibility instead of waking it.
+//! The decision arrives on a node thread and visibility on a crossbar thread. Waking the connection
+//! is a large part of the cost of a short commit, so the thread that gets the decision registers
+//! the connection's waker for visibility instead of waking it.
 
 use std::pin::Pin;
 use std::sync::Arc;

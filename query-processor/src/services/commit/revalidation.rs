@@ -1,9 +1,10 @@
 //! Finds a transaction's conflicts in storage, for an interval that the adjudicators can no longer
 //! check.
 //!
-//! An adjudicator refuses a snapshot that is older than its conflict memory, its leadership or the fence of a large transaction.
-//! The snapshot pins all later versions, so storage can answer instead. If nothing conflicts up to some recent timestamp, the
-//! request is submitted again with that timestamp as its snapshot.
+//! An adjudicator refuses a snapshot that is older than its conflict memory, its leadership or the
+//! fence of a large transaction. The snapshot pins all later versions, so storage can answer
+//! instead. If nothing conflicts up to some recent timestamp, the request is submitted again with
+//! that timestamp as its snapshot.
 //!
 //! | claim | conflicts with |
 //! | --- | --- |
@@ -128,7 +129,8 @@ impl<'a> Validator<'a> {
         self.check_range(&RangeCheck { start: role.into(), end })
     }
 
-    /// Reads the lock log. `conflicts` tells whether the transaction conflicts with a lock of another commit.
+    /// Reads the lock log. `conflicts` tells whether the transaction conflicts with a lock of
+    /// another commit.
     pub fn check_locks(
         &mut self,
         mut conflicts: impl FnMut(TransactionId, &Lock) -> Result<bool, ReadError>,
@@ -269,7 +271,8 @@ impl Revalidation {
         }
     }
 
-    /// Returns the request with a later snapshot, or its real conflict. Adds the probe that it submits to `probes`.
+    /// Returns the request with a later snapshot, or its real conflict. Adds the probe that it
+    /// submits to `probes`.
     pub async fn advance(
         &self,
         commit: &dyn Commit,

@@ -1,7 +1,8 @@
 //! Submits a commit and retries transient refusals.
 //!
-//! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so the same request is submitted
-//! again under a new id, with the same snapshot or a revalidated one. The ids of all attempts can be derived from any one of them: [`attempt_ids`].
+//! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so
+//! the same request is submitted again under a new id, with the same snapshot or a revalidated one.
+//! The ids of all attempts can be derived from any one of them: [`attempt_ids`].
 
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ const ATTEMPT_MASK: u128 = 0b111;
 const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES <= LEADER_TRIES);
 const _: () = assert!(LEADER_TRIES as u128 <= ATTEMPT_MASK + 1);
 
-/// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its outcome is still retained.
+/// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its
+/// outcome is still retained.
 pub fn new_commit_id(time: Timestamp) -> TransactionId {
     let builder = uuid::Builder::from_unix_timestamp_millis(time.0 / 1_000_000, &rand::random());
     TransactionId(builder.into_uuid())

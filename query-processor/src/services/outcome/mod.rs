@@ -1,13 +1,17 @@
-//! Resolves a COMMIT whose reply was lost: `pg_current_xact_id`, `pg_xact_status` and `sys.transaction_status`.
+//! Resolves a COMMIT whose reply was lost: `pg_current_xact_id`, `pg_xact_status` and
+//! `sys.transaction_status`.
 //!
 //! 1. A transaction gets an [`Xid`] when it asks for one. Transactions that never ask pay nothing.
 //! 2. Its commit includes the outcome record `committed`, in every internal retry.
-//! 3. A status query that finds no record, and no session that runs the transaction, commits the record `aborted`.
+//! 3. A status query that finds no record, and no session that runs the transaction, commits the
+//!    record `aborted`.
 //!
-//! Both write the same key after finding it absent, so at most one of them commits and the answer never changes.
+//! Both write the same key after finding it absent, so at most one of them commits and the answer
+//! never changes.
 //!
-//! Example with a fault: node 2 freezes while it sends a commit. The client asks node 1, which cannot reach node 2 and
-//! records `aborted`. Node 2 resumes; its commit conflicts on the record and is refused.
+//! Example with a fault: node 2 freezes while it sends a commit. The client asks node 1, which
+//! cannot reach node 2 and records `aborted`. Node 2 resumes; its commit conflicts on the record
+//! and is refused.
 
 pub mod records;
 mod xid;

@@ -1,4 +1,5 @@
-//! Outcome records: one row for each [`Xid`] that has committed or been declared aborted, and their expiry.
+//! Outcome records: one row for each [`Xid`] that has committed or been declared aborted, and their
+//! expiry.
 //!
 //! ```text
 //!  outcomes ‖ 2 ‖ 0          the horizon: records of smaller ids have been deleted
@@ -62,7 +63,8 @@ pub fn read(services: &Services, xid: Xid, tau: Timestamp) -> SqlResult<Option<S
     }
 }
 
-/// The writes that delete the next batch of records below `oldest`; none if there are no such records.
+/// The writes that delete the next batch of records below `oldest`; none if there are no such
+/// records.
 fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<Vec<Write>> {
     let from = horizon(services, tau)?;
     if from >= oldest {

@@ -1,8 +1,9 @@
-//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions and sequence blocks.
+//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions and
+//! sequence blocks.
 //!
-//! A request goes to the nodes in parallel, this one included, and is never retried. A node that does not answer in time
-//! is reported as unreachable; each caller has a safe result for that case. The types here are sent between nodes, so
-//! they change only by appended variants.
+//! A request goes to the nodes in parallel, this one included, and is never retried. A node that
+//! does not answer in time is reported as unreachable; each caller has a safe result for that case.
+//! The types here are sent between nodes, so they change only by appended variants.
 
 mod sessions;
 

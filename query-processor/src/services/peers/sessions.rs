@@ -1,4 +1,5 @@
-//! Listing, cancelling and terminating sessions on any node. Privileges are checked on the node that asks.
+//! Listing, cancelling and terminating sessions on any node. Privileges are checked on the node
+//! that asks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -6,9 +6,10 @@
 //! | `setval`, `RESTART` | They store a new epoch. A block is valid only in the epoch of its reservation. |
 //! | `last_value` | The node with the newest block reports its position. Otherwise it is that block's end. |
 //!
-//! Example: node 2 holds 1..=32 and has used 1. `setval(500)` on node 1 commits a counter and an epoch. Node 2 sees the
-//! epoch at its next `nextval`, drops its block and reserves 501..=532. If it crashes after using 501, `last_value` is
-//! 532 on every node: a gap, as PostgreSQL leaves one, and never less than a value in use.
+//! Example: node 2 holds 1..=32 and has used 1. `setval(500)` on node 1 commits a counter and an
+//! epoch. Node 2 sees the epoch at its next `nextval`, drops its block and reserves 501..=532. If
+//! it crashes after using 501, `last_value` is 532 on every node: a gap, as PostgreSQL leaves one,
+//! and never less than a value in use.
 
 mod blocks;
 pub mod counter;

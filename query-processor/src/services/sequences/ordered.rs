@@ -1,8 +1,10 @@
-//! Sequence values that rise in the order of requests across all nodes, for transactions in locking mode.
+//! Sequence values that rise in the order of requests across all nodes, for transactions in locking
+//! mode.
 //!
-//! One node, the sequence's allocator, serves all such requests from the cluster's newest block. If it does not answer, the
-//! requesting node reserves a newer block, which ends the use of the old one. Only the order depends on this routing:
-//! blocks never overlap, so values are unique in any case.
+//! One node, the sequence's allocator, serves all such requests from the cluster's newest block. If
+//! it does not answer, the requesting node reserves a newer block, which ends the use of the old
+//! one. Only the order depends on this routing: blocks never overlap, so values are unique in any
+//! case.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,7 +33,8 @@ pub struct OrderedRequest {
     pub wanted: i64,
 }
 
-/// Sends a request to the sequence's allocator. `None` if that is this node, or it has not served the request.
+/// Sends a request to the sequence's allocator. `None` if that is this node, or it has not served
+/// the request.
 pub(super) fn forward(
     services: &Services,
     request: &OrderedRequest,
@@ -48,7 +51,8 @@ pub(super) fn forward(
     })
 }
 
-/// The values that a session's bulk statements have fetched and not used, with the generation of their sequence.
+/// The values that a session's bulk statements have fetched and not used, with the generation of
+/// their sequence.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

@@ -6,8 +6,9 @@
 //! | epoch | random bytes; absent until first set | guarded by the counter | unchecked |
 //! | fence | never has one | read | exclusive |
 //!
-//! DDL overwrites the counter without reading it, so earlier reservations (its own transaction's among them) must not
-//! abort it. The fence aborts only the reservation that read the counter before the DDL and would commit after it.
+//! DDL overwrites the counter without reading it, so earlier reservations (its own transaction's
+//! among them) must not abort it. The fence aborts only the reservation that read the counter
+//! before the DDL and would commit after it.
 
 use bytes::Bytes;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};

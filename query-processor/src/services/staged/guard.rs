@@ -1,4 +1,5 @@
-//! The check of every commit of this node against large transactions: rules 2 to 4 of the [protocol](super).
+//! The check of every commit of this node against large transactions: rules 2 to 4 of the
+//! [protocol](super).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -142,7 +143,8 @@ impl StagedGuard {
         Ok(false)
     }
 
-    /// Makes sure that the block with `key` is resolved, and returns a reader of the remaining ones.
+    /// Makes sure that the block with `key` is resolved, and returns a reader of the remaining
+    /// ones.
     async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
         let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
         for _ in 0..RESOLVE_ATTEMPTS {

@@ -1,4 +1,5 @@
-//! Large transactions: writes that do not fit one journal entry commit atomically through many small ones.
+//! Large transactions: writes that do not fit one journal entry commit atomically through many
+//! small ones.
 //!
 //! ```text
 //!  1. stage      commit the sorted writes and locks as opaque blocks in a system table      Staging
@@ -8,24 +9,29 @@
 //!  5. resolve    move each block's writes to their tables, deleting the block with them
 //! ```
 //!
-//! Every step is an ordinary commit, so journals, storage, backups and standbys know nothing of this protocol. Any
-//! consistent cut of the commit stream has all of a large transaction or none of it.
+//! Every step is an ordinary commit, so journals, storage, backups and standbys know nothing of
+//! this protocol. Any consistent cut of the commit stream has all of a large transaction or none of
+//! it.
 //!
 //! # Rules
 //!
-//! 1. A read at τ sees the blocks of the transactions that are published at τ over the tables ([`storage`]). Resolving
-//!    a block therefore changes no result.
-//! 2. Every commit checks the fences of its tables. If it passes, no transaction was prepared on them after its
-//!    snapshot. Otherwise it is revalidated and submitted with a later snapshot.
-//! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless that one aborts ([`guard`]).
-//! 4. A key is written only after a published block that holds it is resolved. The writer resolves it, and waits for nobody.
-//! 5. Publishing and aborting both lock the transaction's decision key, so only one of them happens.
+//! 1. A read at τ sees the blocks of the transactions that are published at τ over the tables
+//!    ([`storage`]). Resolving a block therefore changes no result.
+//! 2. Every commit checks the fences of its tables. If it passes, no transaction was prepared on
+//!    them after its snapshot. Otherwise it is revalidated and submitted with a later snapshot.
+//! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless
+//!    that one aborts ([`guard`]).
+//! 4. A key is written only after a published block that holds it is resolved. The writer resolves
+//!    it, and waits for nobody.
+//! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
+//!    happens.
 //!
 //! # A crash
 //!
-//! The node is killed in step 3. After its restart, or on another node when the lease in the state row has expired, a
-//! background job aborts the transaction and deletes its blocks. Had it been killed in step 5, reads would see all writes
-//! meanwhile, and the job would resolve the remaining blocks.
+//! The node is killed in step 3. After its restart, or on another node when the lease in the state
+//! row has expired, a background job aborts the transaction and deletes its blocks. Had it been
+//! killed in step 5, reads would see all writes meanwhile, and the job would resolve the remaining
+//! blocks.
 //!
 //! `tests/simulation/model` checks these rules. Upholds: D2, I1
 

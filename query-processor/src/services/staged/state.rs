@@ -6,7 +6,8 @@
 //!  staged ‖ 0x0201 ‖ id               the decision key: locked, never written
 //! ```
 //!
-//! Placement ignores the high byte of an index number, so one adjudicator owns all three and most steps need no votes.
+//! Placement ignores the high byte of an index number, so one adjudicator owns all three and most
+//! steps need no votes.
 
 use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, SystemIndex, prefix, prefix_end};
@@ -39,7 +40,8 @@ pub struct State {
     pub lease_until: i64,
     /// The tables of its keys, ascending; set when it is prepared.
     pub tables: Vec<TableId>,
-    /// No block is left that ends below this key. Readers start here, and so skip the tombstones of earlier blocks.
+    /// No block is left that ends below this key. Readers start here, and so skip the tombstones of
+    /// earlier blocks.
     pub first_key: Bytes,
 }
 

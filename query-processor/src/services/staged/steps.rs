@@ -1,4 +1,5 @@
-//! The commits that change the state of a large transaction, and those that finish it. All of them block.
+//! The commits that change the state of a large transaction, and those that finish it. All of them
+//! block.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -44,10 +45,11 @@ pub fn lease_end(services: &Services) -> i64 {
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Commits what `make` adds to an empty request, given the transaction's state at the request's snapshot. Returns `None` if it
-/// adds nothing.
+/// Commits what `make` adds to an empty request, given the transaction's state at the request's
+/// snapshot. Returns `None` if it adds nothing.
 ///
-/// Each step writes the state row, so a late copy of an earlier one is refused and an unknown outcome can be retried.
+/// Each step writes the state row, so a late copy of an earlier one is refused and an unknown
+/// outcome can be retried.
 pub fn commit_step(
     services: &Services,
     id: TransactionId,
@@ -107,8 +109,8 @@ pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
     commit_step(services, id, step).map(drop)
 }
 
-/// Aborts the transaction unless it is published, then resolves or deletes its blocks. Any number of callers may do this at
-/// once. `between` runs before each commit.
+/// Aborts the transaction unless it is published, then resolves or deletes its blocks. Any number
+/// of callers may do this at once. `between` runs before each commit.
 pub fn finish(
     services: &Services,
     id: TransactionId,

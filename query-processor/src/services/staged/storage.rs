@@ -91,7 +91,8 @@ impl StagedStorage {
         Ok(states)
     }
 
-    /// Readers for the published transactions that `is_wanted` chooses. No two of them write the same key.
+    /// Readers for the published transactions that `is_wanted` chooses. No two of them write the
+    /// same key.
     fn published(
         &self,
         tau: Timestamp,

@@ -22,7 +22,8 @@ use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT}
 /// Writes and locks in key order. Temporary tables come last.
 pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
 
-/// Commits the writes in small steps, and returns the timestamp of the last. Blocks, and ignores interrupts.
+/// Commits the writes in small steps, and returns the timestamp of the last. Blocks, and ignores
+/// interrupts.
 pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     let (mut writes, mut bytes) = (Vec::new(), 0);
     let mut done_bytes = 0;
@@ -38,7 +39,8 @@ pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     if writes.is_empty() { Ok(Timestamp::ZERO) } else { commit(services, &writes) }
 }
 
-/// An unknown outcome is not retried: the first attempt could still overwrite what the session commits next.
+/// An unknown outcome is not retried: the first attempt could still overwrite what the session
+/// commits next.
 fn commit(services: &Services, writes: &[Write]) -> SqlResult<Timestamp> {
     let began = Instant::now();
     loop {

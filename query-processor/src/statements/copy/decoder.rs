@@ -1,6 +1,7 @@
 //! Converts the input of a text or CSV COPY to UTF-8, and drops a leading byte order mark.
 //!
-//! Conversion comes before any parsing: in SJIS, BIG5 and GBK the second byte of a character can look like a backslash.
+//! Conversion comes before any parsing: in SJIS, BIG5 and GBK the second byte of a character can
+//! look like a backslash.
 
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};

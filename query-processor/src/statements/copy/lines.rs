@@ -288,7 +288,8 @@ fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult
     }
 }
 
-/// Writes one row; `None` is NULL. The header has no `names`, because FORCE_QUOTE does not apply to it.
+/// Writes one row; `None` is NULL. The header has no `names`, because FORCE_QUOTE does not apply to
+/// it.
 pub fn write_row(
     out: &mut Vec<u8>,
     row: &[Option<String>],

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
-/// Beyond either limit, the older half is spilled. The newer half stays, so that a write finds the record of its lock.
+/// Beyond either limit, the older half is spilled. The newer half stays, so that a write finds the
+/// record of its lock.
 const MEMORY_RECORDS: Threshold = Threshold::new(200_000, 16..=64);
 const MEMORY_KEY_BYTES: usize = 8 << 20;
 

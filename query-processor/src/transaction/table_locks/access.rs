@@ -1,4 +1,5 @@
-//! The relations that one transaction has read and locked, and the conflict checks that follow from them.
+//! The relations that one transaction has read and locked, and the conflict checks that follow from
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub struct TableLock {
 }
 
 impl TableLock {
-    /// `None` if the mode allows writers, or if no other transaction can write rows of the relation.
+    /// `None` if the mode allows writers, or if no other transaction can write rows of the
+    /// relation.
     pub fn new(relation: &Relation, mode: LockMode) -> Option<TableLock> {
         let is_shared = !relation.is_temporary() && relation.sequence.is_none();
         let lock = TableLock { relation: relation.oid, rows: relation.table_id, mode };

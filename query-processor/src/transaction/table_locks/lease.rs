@@ -1,7 +1,9 @@
-//! Table lock leases: one system row per database lists each holder with its lock ids and its expiry.
+//! Table lock leases: one system row per database lists each holder with its lock ids and its
+//! expiry.
 //!
-//! A lease is renewed only while its transaction makes progress. That one rule frees the tables of a dead node, of a
-//! client that is idle in its transaction, and of transactions that wait for each other.
+//! A lease is renewed only while its transaction makes progress. That one rule frees the tables of
+//! a dead node, of a client that is idle in its transaction, and of transactions that wait for each
+//! other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,11 +1,13 @@
-//! Table locks of DDL and LOCK TABLE against optimistic writers: validation at COMMIT for safety, leases for progress.
+//! Table locks of DDL and LOCK TABLE against optimistic writers: validation at COMMIT for safety,
+//! leases for progress.
 //!
-//! Each relation has two lock ids in the adjudicators' schema memory ([`access`]). A transaction that commits writes
-//! reports the *write id* of the relations it wrote and the *read id* of those it only read. DDL claims the write id
-//! from mode SHARE upwards, and both ids in ACCESS EXCLUSIVE. Of two overlapping transactions, the second to commit
-//! gets 40001.
+//! Each relation has two lock ids in the adjudicators' schema memory ([`access`]). A transaction
+//! that commits writes reports the *write id* of the relations it wrote and the *read id* of those
+//! it only read. DDL claims the write id from mode SHARE upwards, and both ids in ACCESS EXCLUSIVE.
+//! Of two overlapping transactions, the second to commit gets 40001.
 //!
-//! Under steady writers the second one would always be the migration. So DDL also takes these steps:
+//! Under steady writers the second one would always be the migration. So DDL also takes these
+//! steps:
 //!
 //! ```text
 //!  1. lease      publish the lock ids in a system row; other transactions wait for it at COMMIT
@@ -13,8 +15,9 @@
 //!  3. advance    move the snapshot to the barrier, which also validated everything read so far
 //! ```
 //!
-//! Example with a crash: the node of a migration is killed after step 2. Its lease expires ([`lease`]) and the writers
-//! go on. If the node was only paused, its COMMIT finds their writes and fails with 40001. No result depends on a lease.
+//! Example with a crash: the node of a migration is killed after step 2. Its lease expires
+//! ([`lease`]) and the writers go on. If the node was only paused, its COMMIT finds their writes
+//! and fails with 40001. No result depends on a lease.
 
 mod access;
 mod lease;

@@ -1,8 +1,9 @@
 //! A transaction's writes or locks, with all their versions. They are kept in memory, and spilled
 //! to sorted runs when they grow large.
 //!
-//! Each version has the *step* in which it was made. Steps only grow, and a new one begins whenever a statement ends or calls
-//! another. So a statement's view, a cursor's view and a savepoint are each just a step, as with PostgreSQL's command ids.
+//! Each version has the *step* in which it was made. Steps only grow, and a new one begins whenever
+//! a statement ends or calls another. So a statement's view, a cursor's view and a savepoint are
+//! each just a step, as with PostgreSQL's command ids.
 //!
 //! Rows of system tables are never spilled.
 
@@ -181,7 +182,8 @@ impl WriteSet {
         Ok(step.is_some_and(|step| step >= since))
     }
 
-    /// The last write before step `before` of each key in a range, unaffected by later changes; `None` if there is certainly none.
+    /// The last write before step `before` of each key in a range, unaffected by later changes;
+    /// `None` if there is certainly none.
     pub fn changes(
         &self,
         (start, end): (&Bytes, &Bytes),

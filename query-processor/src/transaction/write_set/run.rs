@@ -1,8 +1,8 @@
 //! An indexed run: a sorted part of a write set in a temporary file, with point lookups and range
 //! scans in both directions.
 //!
-//! The file is a sequence of blocks, and a block a sequence of entries: a key with its encoded versions, newest first. The last key
-//! of each block and a Bloom filter stay in memory.
+//! The file is a sequence of blocks, and a block a sequence of entries: a key with its encoded
+//! versions, newest first. The last key of each block and a Bloom filter stay in memory.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The sorted runs of one write set, and their merge.
 //!
-//! A version is stored as its step (8 bytes), its depth (4) and a claim without a key. Runs never change: a rollback only hides
-//! their later steps.
+//! A version is stored as its step (8 bytes), its depth (4) and a claim without a key. Runs never
+//! change: a rollback only hides their later steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,7 +44,8 @@ impl SpilledRun {
     }
 }
 
-/// The encoded versions of a key in each run that has it, newest first, with that run's `valid_below`.
+/// The encoded versions of a key in each run that has it, newest first, with that run's
+/// `valid_below`.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
 /// Encodes a version. A delta is stored as a write of the whole row. The delta class without a

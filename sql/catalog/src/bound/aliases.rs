@@ -1,8 +1,9 @@
-//! Chooses names for FROM items and their columns, so that a lowered or printed tree still means the same after tables and columns were
-//! renamed or added.
+//! Chooses names for FROM items and their columns, so that a lowered or printed tree still means
+//! the same after tables and columns were renamed or added.
 //!
-//! A range name is unique among those of its query and the enclosing ones. A USING column keeps its name, which is forced
-//! on both sides of the join; other columns get a numeric suffix to stay out of its way.
+//! A range name is unique among those of its query and the enclosing ones. A USING column keeps its
+//! name, which is forced on both sides of the join; other columns get a numeric suffix to stay out
+//! of its way.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! The text of a stored constant, with the current labels of enums and the current fields of composite types.
+//! The text of a stored constant, with the current labels of enums and the current fields of
+//! composite types.
 
 use functions::context::NoSession;
 use functions::input_output::output;
@@ -9,7 +10,8 @@ use super::tree::{Tree, Value};
 use crate::Catalog;
 use crate::user_values::{composite_fields, enum_labels, range_element};
 
-/// The current fields of a composite type, each with its type and its stored value unless it was added later.
+/// The current fields of a composite type, each with its type and its stored value unless it was
+/// added later.
 pub(super) fn current_fields<'v, T>(
     tree: &Tree,
     catalog: &Catalog,

@@ -1,8 +1,8 @@
 //! The binder's input for a stored definition.
 //!
-//! A bound definition is lowered from its tree. SQL is parsed only for an unbound definition, and for a tree that no longer
-//! fits the catalog: DDL does not update the temporary views of other sessions, and binding their SQL reports the missing
-//! object by its name.
+//! A bound definition is lowered from its tree. SQL is parsed only for an unbound definition, and
+//! for a tree that no longer fits the catalog: DDL does not update the temporary views of other
+//! sessions, and binding their SQL reports the missing object by its name.
 
 use std::collections::BTreeSet;
 

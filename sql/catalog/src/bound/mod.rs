@@ -1,15 +1,18 @@
-//! Bound definitions: how the catalog stores views, defaults, checks, policies and other expressions.
+//! Bound definitions: how the catalog stores views, defaults, checks, policies and other
+//! expressions.
 //!
-//! The planner's binder turns each into a [`Tree`] once, at DDL time. A descriptor holds it in a string:
+//! The planner's binder turns each into a [`Tree`] once, at DDL time. A descriptor holds it in a
+//! string:
 //!
 //! ```text
 //! /*bound:1:LENGTH:TREE*/SQL
 //! ```
 //!
-//! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`], [`query`] and [`statements`].
-//! `SQL` is the deparsed form of what these return, and has `LENGTH` bytes. Nodes of release 0.2.0 plan from it, so it is
-//! generated again when an object that it names changes. A string without the comment is *unbound*: the format of cluster
-//! version 1. See `docs/internals/decisions/bound-definitions.md`.
+//! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`],
+//! [`query`] and [`statements`]. `SQL` is the deparsed form of what these return, and has `LENGTH`
+//! bytes. Nodes of release 0.2.0 plan from it, so it is generated again when an object that it
+//! names changes. A string without the comment is *unbound*: the format of cluster version 1. See
+//! `docs/internals/decisions/bound-definitions.md`.
 
 mod aliases;
 mod call_syntax;

@@ -1,6 +1,7 @@
 //! The places in descriptors that hold an expression or a query.
 //!
-//! Dependencies, renames and migration all go through this list. [`stored_in`] and [`texts_mut`] use the same order.
+//! Dependencies, renames and migration all go through this list. [`stored_in`] and [`texts_mut`]
+//! use the same order.
 
 use types::{Oid, SqlType};
 

@@ -54,7 +54,8 @@ fn icu_version_matches_cargo_lock() {
     }
 }
 
-/// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never regenerate it.
+/// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never
+/// regenerate it.
 #[test]
 fn format_1_tree_lowers_to_its_released_sql() {
     let stored = include_str!("format-1.txt").trim_end();

@@ -1,7 +1,8 @@
 //! The stored form of a bound expression or query.
 //!
-//! These types are a storage format: append variants, and never reorder or change what exists. They share nothing with the
-//! syntax tree or the plan. Every `u32` is an OID, which [`crate::renumber`] relies on.
+//! These types are a storage format: append variants, and never reorder or change what exists. They
+//! share nothing with the syntax tree or the plan. Every `u32` is an OID, which [`crate::renumber`]
+//! relies on.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use types::{Oid, SqlType};
 
 use crate::AttributeNumber;
 
-/// An expression or query with every name resolved, every coercion explicit and every constant typed.
+/// An expression or query with every name resolved, every coercion explicit and every constant
+/// typed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Tree {
     pub root: Root,

@@ -1,4 +1,5 @@
-//! `pg_identify_object`: an object address from `pg_depend` as a name that does not depend on the search path.
+//! `pg_identify_object`: an object address from `pg_depend` as a name that does not depend on the
+//! search path.
 
 use types::{Datum, Oid, oid};
 

@@ -1,4 +1,5 @@
-//! `pg_relation_size` and related functions: the bytes of committed keys and values, before compression and replication.
+//! `pg_relation_size` and related functions: the bytes of committed keys and values, before
+//! compression and replication.
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 

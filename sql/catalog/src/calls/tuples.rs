@@ -1,6 +1,7 @@
 //! The extension pgstattuple: the live rows of a table or entries of an index.
 //!
-//! Dead tuples and free space are properties of heap pages. Storage has none, so those columns are NULL.
+//! Dead tuples and free space are properties of heap pages. Storage has none, so those columns are
+//! NULL.
 
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 

@@ -141,7 +141,8 @@ pub fn pg_stat_gssapi(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         .collect())
 }
 
-/// `pg_stat_bgwriter` and `pg_stat_archiver`. Neither process exists, so nothing has been counted since the node started.
+/// `pg_stat_bgwriter` and `pg_stat_archiver`. Neither process exists, so nothing has been counted
+/// since the node started.
 pub fn background_process_statistics(scope: &Scope<'_>) -> Vec<Row> {
     let row = scope.relation.columns.iter().map(|column| match column.type_oid {
         oid::INT8 => Datum::Int8(0),

@@ -21,7 +21,8 @@ use crate::snapshot::SYS;
 /// A catalog, an object in it, and a part of that object or 0.
 type Object = (Oid, Oid, i32);
 
-/// `kind` is as in `pg_depend.deptype`: `n` normal, `a` automatic, `i` internal, `e` member of an extension.
+/// `kind` is as in `pg_depend.deptype`: `n` normal, `a` automatic, `i` internal, `e` member of an
+/// extension.
 pub(super) fn dependency(object: Object, on: Object, kind: char) -> Row {
     vec![
         Datum::Oid(object.0),

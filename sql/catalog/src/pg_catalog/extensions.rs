@@ -1,6 +1,7 @@
 //! Shows the built-in objects of extensions in the system catalogs.
 //!
-//! Drivers look for a type in the schema of its extension. Functions and operators stay in `pg_catalog`.
+//! Drivers look for a type in the schema of its extension. Functions and operators stay in
+//! `pg_catalog`.
 
 use functions::extensions::{is_usable, of_function, of_operator, of_type};
 use types::builtin::TYPE_INFO;

@@ -1,4 +1,5 @@
-//! Text search configurations and dictionaries, built in and user-defined, and their system catalogs.
+//! Text search configurations and dictionaries, built in and user-defined, and their system
+//! catalogs.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,4 +1,5 @@
-//! Brings committed changes of roles, owners, grants and policies into the catalog of an open transaction.
+//! Brings committed changes of roles, owners, grants and policies into the catalog of an open
+//! transaction.
 //!
 //! The transaction keeps the definitions of its snapshot and its own changes. So this is a
 //! three-way merge of its catalog (`own`), the committed catalog that it last merged (`base`) and
@@ -297,7 +298,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Whether the conditions of a committed policy mean the same under the transaction's definitions.
+    /// Whether the conditions of a committed policy mean the same under the transaction's
+    /// definitions.
     fn can_apply(&self, policy: &Policy) -> bool {
         let is_current = |oid: &Oid| !self.access.superseded.contains(oid);
         let has_column = |(table, number): &(Oid, i16)| {

@@ -67,7 +67,8 @@ fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
 }
 
 impl Catalog {
-    /// The catalog of `database`; `None` if there is no such database. `scan` returns the rows under a key prefix.
+    /// The catalog of `database`; `None` if there is no such database. `scan` returns the rows
+    /// under a key prefix.
     pub fn load(
         version: Timestamp,
         database: Oid,
@@ -212,7 +213,8 @@ impl Catalog {
         Ok(None)
     }
 
-    /// Fails if storing `after` as object `oid`, or removing it, could lose something that this binary cannot read.
+    /// Fails if storing `after` as object `oid`, or removing it, could lose something that this
+    /// binary cannot read.
     pub fn check_writable(&self, oid: Oid, after: Option<&Descriptor>) -> SqlResult<()> {
         if self.gaps.newer.contains(&oid) {
             return Err(newer(oid));
@@ -245,7 +247,8 @@ mod tests {
         Descriptor::Relation(Box::new(Relation { partitions, ..table(oid, name, Vec::new()) }))
     }
 
-    /// The catalogs of `postgres` and of another database, after `change` to the bytes of one object.
+    /// The catalogs of `postgres` and of another database, after `change` to the bytes of one
+    /// object.
     fn catalogs(changed: Oid, change: fn(&mut Vec<u8>)) -> [Catalog; 2] {
         let [other, _] = templates();
         [BOOTSTRAP_DATABASE, other.oid].map(|database| {

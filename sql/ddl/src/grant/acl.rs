@@ -1,7 +1,7 @@
 //! Changes to one access control list.
 //!
-//! A list has one entry per grantee and grantor. REVOKE removes only the grantor's own entry, and the grants that the
-//! grantee made with a grant option that it loses.
+//! A list has one entry per grantee and grantor. REVOKE removes only the grantor's own entry, and
+//! the grants that the grantee made with a grant option that it loses.
 
 use catalog::Grant;
 use catalog::privileges::{granted, has_privileges_of, reachable_roles};

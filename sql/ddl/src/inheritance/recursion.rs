@@ -1,6 +1,7 @@
 //! Applies an ALTER TABLE action to a table, and then to its partitions or inheritance children.
 //!
-//! Validating a partitioned table reads all of its partitions. Inheritance children are validated one by one.
+//! Validating a partitioned table reads all of its partitions. Inheritance children are validated
+//! one by one.
 
 use catalog::{Column, Relation};
 use syntax::ast::{AlterColumnAction, AlterTableAction, TriggerSelector};

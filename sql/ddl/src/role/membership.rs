@@ -1,7 +1,7 @@
 //! GRANT and REVOKE of roles.
 //!
-//! A role can be granted once by each grantor. The grantor is the bootstrap superuser or holds the ADMIN option, and its
-//! grants depend on that option.
+//! A role can be granted once by each grantor. The grantor is the bootstrap superuser or holds the
+//! ADMIN option, and its grants depend on that option.
 
 use catalog::databases::DATABASE_OWNER;
 use catalog::privileges::{holds_admin_option, is_admin_of, is_superuser, reachable_roles};

@@ -1,4 +1,5 @@
-//! The rules for each kind of stored expression: defaults, generated columns, checks, keys and conditions.
+//! The rules for each kind of stored expression: defaults, generated columns, checks, keys and
+//! conditions.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The last step of a DDL statement: binds the text that it stored, and regenerates the SQL of definitions that name
-//! something it changed.
+//! The last step of a DDL statement: binds the text that it stored, and regenerates the SQL of
+//! definitions that name something it changed.
 
 use std::collections::{BTreeSet, HashMap};
 

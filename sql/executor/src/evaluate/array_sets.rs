@@ -1,4 +1,5 @@
-//! Hashes the array of `= ANY` or `<> ALL` when it is the same for many rows, as a constant or a parameter is.
+//! Hashes the array of `= ANY` or `<> ALL` when it is the same for many rows, as a constant or a
+//! parameter is.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -241,7 +241,8 @@ fn with_part(json: &Json, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     Ok(Datum::Jsonb(set_path(Some(json), &keys.collect::<SqlResult<Vec<_>>>()?, 1, value)?.into()))
 }
 
-/// A missing container becomes an array if its subscript is an integer. `position` counts subscripts from 1.
+/// A missing container becomes an array if its subscript is an integer. `position` counts
+/// subscripts from 1.
 fn set_path(json: Option<&Json>, path: &[String], position: usize, value: Json) -> SqlResult<Json> {
     limits::check();
     let Some(key) = path.get(position - 1) else { return Ok(value) };

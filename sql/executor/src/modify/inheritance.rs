@@ -1,6 +1,7 @@
 //! Writes to the inheritance children of a statement's target.
 //!
-//! The plan yields only the parent's columns of a child's row, so the whole row is read again by its key.
+//! The plan yields only the parent's columns of a child's row, so the whole row is read again by
+//! its key.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

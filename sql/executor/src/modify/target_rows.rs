@@ -1,4 +1,5 @@
-//! Reads the rows that UPDATE or DELETE will change, and locks them in batches if writes take locks.
+//! Reads the rows that UPDATE or DELETE will change, and locks them in batches if writes take
+//! locks.
 
 use bytes::Bytes;
 use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan};

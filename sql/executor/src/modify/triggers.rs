@@ -284,7 +284,8 @@ impl TriggerQueue {
         }
     }
 
-    /// As [`TriggerQueue::statement`]. Returns whether the BEFORE STATEMENT triggers are still to fire.
+    /// As [`TriggerQueue::statement`]. Returns whether the BEFORE STATEMENT triggers are still to
+    /// fire.
     pub fn begin(&mut self, relation: &Arc<Relation>, event: Event, columns: &[i16]) -> bool {
         let group = self.group(relation, event, columns);
         group.is_named = true;

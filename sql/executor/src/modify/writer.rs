@@ -185,8 +185,8 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Fails if a trigger or function has changed the row since it was read as `old`: that change would be lost, and its index
-    /// entries would stay.
+    /// Fails if a trigger or function has changed the row since it was read as `old`: that change
+    /// would be lost, and its index entries would stay.
     fn check_unmodified(&self, key: &[u8], old: &[Datum], verb: &str) -> SqlResult<()> {
         if !self.env.written_by_nested_statement(key) {
             return Ok(());
@@ -334,8 +334,8 @@ impl<'a> TableWriter<'a> {
         Ok(key)
     }
 
-    /// Gives `sink` the key and value of a new, complete row and of its index entries. It reads and writes nothing, so it
-    /// finds no duplicates.
+    /// Gives `sink` the key and value of a new, complete row and of its index entries. It reads and
+    /// writes nothing, so it finds no duplicates.
     pub fn encode_new(
         &self,
         row: &Row,

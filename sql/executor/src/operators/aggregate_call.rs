@@ -1,8 +1,8 @@
 //! One aggregate call over one group: FILTER, DISTINCT, ORDER BY and WITHIN GROUP around the
 //! function's own accumulator.
 //!
-//! Rows that wait to be sorted, and the values seen by DISTINCT, can be spilled as sorted runs. DISTINCT then removes duplicates
-//! while it merges them.
+//! Rows that wait to be sorted, and the values seen by DISTINCT, can be spilled as sorted runs.
+//! DISTINCT then removes duplicates while it merges them.
 
 use std::ops::Range;
 

@@ -238,7 +238,8 @@ enum Column {
     Chunked(ChunkedSeries),
 }
 
-/// `generate_series` over timestamps or numerics, which may be endless: each chunk restarts it at its next value.
+/// `generate_series` over timestamps or numerics, which may be endless: each chunk restarts it at
+/// its next value.
 struct ChunkedSeries {
     body: functions::definition::SetFn,
     /// `None` after the last chunk.

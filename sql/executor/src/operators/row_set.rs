@@ -1,4 +1,5 @@
-//! A set of rows for `IN (SELECT …)`: a hash table, or a list sorted by hash when that exceeds the budget.
+//! A set of rows for `IN (SELECT …)`: a hash table, or a list sorted by hash when that exceeds the
+//! budget.
 
 use types::{Datum, Row, SqlResult};
 

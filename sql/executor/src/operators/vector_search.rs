@@ -1,4 +1,5 @@
-//! Searches the lists of an approximate index on vectors, nearest first, until it has found enough rows.
+//! Searches the lists of an approximate index on vectors, nearest first, until it has found enough
+//! rows.
 
 use std::collections::{HashSet, VecDeque};
 

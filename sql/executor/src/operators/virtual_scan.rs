@@ -1,7 +1,8 @@
 //! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed.
 //!
-//! A correlated subquery scans the same catalog again for every outer row. So the second large scan of a catalog keeps its rows
-//! for the statement, and later ones look them up by hash: with the scan's equalities, or with the keys of the join above it.
+//! A correlated subquery scans the same catalog again for every outer row. So the second large scan
+//! of a catalog keeps its rows for the statement, and later ones look them up by hash: with the
+//! scan's equalities, or with the keys of the join above it.
 
 use std::sync::Arc;
 

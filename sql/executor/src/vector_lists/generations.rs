@@ -11,8 +11,8 @@
 //! the entries of the previous one. So writers do not conflict with the job, and at every snapshot
 //! each row is either pending or in the list for its current vector in one of two generations.
 //!
-//! An entry of a generation is a hint. Its row may have been deleted or changed, and may have other entries. A search reads
-//! the row itself, once, and the next generation drops the stale entries.
+//! An entry of a generation is a hint. Its row may have been deleted or changed, and may have other
+//! entries. A search reads the row itself, once, and the next generation drops the stale entries.
 
 use bytes::{Buf, Bytes};
 use functions::vector_index::VectorClass;

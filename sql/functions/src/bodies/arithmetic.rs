@@ -1,4 +1,5 @@
-//! Arithmetic of the integer and floating-point types, and the casts among them. Functions are named as `pg_proc.prosrc`.
+//! Arithmetic of the integer and floating-point types, and the casts among them. Functions are
+//! named as `pg_proc.prosrc`.
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 

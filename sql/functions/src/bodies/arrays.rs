@@ -103,8 +103,9 @@ fn check_bounds(dimension: ArrayDimension) -> SqlResult<()> {
 
 /// Fails as PostgreSQL does if `dimension` cannot grow by one element at the given end.
 ///
-/// PostgreSQL assigns to the subscript just outside the array, and `array_prepend` then restores the
-/// lower bound unchecked. So prepending can reach the subscript `i32::MAX`, but appending cannot.
+/// PostgreSQL assigns to the subscript just outside the array, and `array_prepend` then restores
+/// the lower bound unchecked. So prepending can reach the subscript `i32::MAX`, but appending
+/// cannot.
 fn check_push_bounds(dimension: ArrayDimension, at_end: bool) -> SqlResult<()> {
     let offset = if at_end { dimension.length } else { -1 };
     dimension.lower.checked_add(offset).ok_or_else(|| out_of_range("integer"))?;

@@ -218,7 +218,8 @@ impl Fields {
         self.date.or_else(of_interval).ok_or_else(invalid_for_interval)
     }
 
-    /// Converts an astronomical year for display: 0 is 1 BC. The years of an interval are unchanged.
+    /// Converts an astronomical year for display: 0 is 1 BC. The years of an interval are
+    /// unchanged.
     fn displayed_year(&self, year: i64) -> i64 {
         if self.date.is_some() && year <= 0 { 1 - year } else { year }
     }
@@ -242,7 +243,8 @@ impl Fields {
         Ok(MONTHS[(self.month.clamp(1, 12) - 1) as usize])
     }
 
-    /// `None` for an interval without years and months. Negative intervals count back from December.
+    /// `None` for an interval without years and months. Negative intervals count back from
+    /// December.
     fn roman_month(&self) -> Option<&'static str> {
         if self.year == 0 && self.month == 0 {
             return None;

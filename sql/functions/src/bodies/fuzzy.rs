@@ -51,7 +51,8 @@ impl Letters {
     }
 }
 
-/// The distance between the first two arguments; the next three are the costs of insertion, deletion and substitution.
+/// The distance between the first two arguments; the next three are the costs of insertion,
+/// deletion and substitution.
 fn distance(arguments: &[Datum]) -> SqlResult<i32> {
     let cost = |position| if arguments.len() > 4 { int4(arguments, position) } else { Ok(1) };
     let [insertion, deletion, substitution] = [cost(2)?, cost(3)?, cost(4)?].map(i64::from);

@@ -1,8 +1,8 @@
 //! Converts JSON objects and `hstore` values to rows: `json_populate_record`, `json_to_recordset`
 //! and similar functions.
 //!
-//! The binder appends the shape of the result to the arguments as `[function, [[name, type, modifier], …], row type]`.
-//! Nested types are looked up in the session.
+//! The binder appends the shape of the result to the arguments as `[function, [[name, type,
+//! modifier], …], row type]`. Nested types are looked up in the session.
 
 use std::sync::Arc;
 
@@ -162,7 +162,8 @@ fn converted(
     }
 }
 
-/// The dimensions and elements of nested arrays. The first element decides how many dimensions there are.
+/// The dimensions and elements of nested arrays. The first element decides how many dimensions
+/// there are.
 fn flattened<'a>(array: Value<'a>, key: &str) -> SqlResult<(Vec<ArrayDimension>, Vec<Value<'a>>)> {
     let (mut dimensions, mut level) = (Vec::new(), vec![array]);
     while level.first().is_some_and(|first| first.shape() == Shape::Array) {

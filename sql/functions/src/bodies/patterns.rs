@@ -1,4 +1,5 @@
-//! LIKE and ILIKE. `%` is any run of characters, `_` any one, a backslash takes the next character literally.
+//! LIKE and ILIKE. `%` is any run of characters, `_` any one, a backslash takes the next character
+//! literally.
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 

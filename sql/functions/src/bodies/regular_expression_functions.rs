@@ -151,7 +151,8 @@ pub(crate) fn substring_similar(
     textregexsubstr(context, &[arguments[0].clone(), Datum::text(pattern)])
 }
 
-/// Appends the replacement for one match: `\1` to `\9` are groups, `\&` the match, `\\` a backslash.
+/// Appends the replacement for one match: `\1` to `\9` are groups, `\&` the match, `\\` a
+/// backslash.
 fn append_replacement(replacement: &str, found: &Match<'_>, out: &mut String) {
     let mut characters = replacement.chars();
     while let Some(character) = characters.next() {

@@ -1,9 +1,10 @@
 //! Regular expressions with PostgreSQL's matching rules.
 //!
-//! A match starts as early as possible and is then the longest or the shortest, as the pattern prefers; the order of
-//! alternatives does not matter. Backtracking libraries follow other rules, so the matcher is our own. It has two
-//! phases, like Henry Spencer's: an automaton finds the extent of the match, which is then divided among the groups.
-//! Every loop in compilation and matching can be cancelled.
+//! A match starts as early as possible and is then the longest or the shortest, as the pattern
+//! prefers; the order of alternatives does not matter. Backtracking libraries follow other rules,
+//! so the matcher is our own. It has two phases, like Henry Spencer's: an automaton finds the
+//! extent of the match, which is then divided among the groups. Every loop in compilation and
+//! matching can be cancelled.
 
 mod automaton;
 mod captures;

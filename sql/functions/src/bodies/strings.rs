@@ -1,4 +1,5 @@
-//! String functions. Functions are named as `pg_proc.prosrc`. Positions count characters and start at 1.
+//! String functions. Functions are named as `pg_proc.prosrc`. Positions count characters and start
+//! at 1.
 
 use limits::Checked;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
@@ -470,7 +471,8 @@ fn text_array(parts: Vec<Datum>) -> Datum {
     Datum::Array(Array::from_elements(oid::TEXT, parts).into())
 }
 
-/// The parts of `string_to_array`: a NULL delimiter splits into characters, an empty one does not split.
+/// The parts of `string_to_array`: a NULL delimiter splits into characters, an empty one does not
+/// split.
 fn parts_of(arguments: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     if arguments[0].is_null() {
         return Ok(None);

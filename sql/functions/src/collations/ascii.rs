@@ -1,4 +1,5 @@
-//! Functions under the locale `C`, in which only ASCII characters have a case or belong to a character class.
+//! Functions under the locale `C`, in which only ASCII characters have a case or belong to a
+//! character class.
 //!
 //! The binder replaces a function with its [`variant`], which runs the same body in a context whose
 //! `is_ascii_locale` is true.

@@ -1,8 +1,9 @@
 //! Entries that are searched by order: scalars, ranges and networks.
 //!
-//! A range becomes a closed interval of 64-bit positions. Its entry is its *level*, the number of hexadecimal digits of
-//! its length, and then its start. An interval of level `l` is shorter than 16^l, so it can overlap `[a, b]` only if it
-//! starts in `(a − 16^l, b]`: one key range for each of the 17 levels.
+//! A range becomes a closed interval of 64-bit positions. Its entry is its *level*, the number of
+//! hexadecimal digits of its length, and then its start. An interval of level `l` is shorter than
+//! 16^l, so it can overlap `[a, b]` only if it starts in `(a − 16^l, b]`: one key range for each of
+//! the 17 levels.
 
 use encoding::{KeyColumn, key};
 use types::range::Range;

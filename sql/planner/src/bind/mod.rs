@@ -210,7 +210,8 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// An error at a text location. Location 0, the start of the statement, is omitted as in PostgreSQL.
+/// An error at a text location. Location 0, the start of the statement, is omitted as in
+/// PostgreSQL.
 pub(crate) fn error(state: &'static str, message: impl Into<String>, location: u32) -> SqlError {
     let failure = SqlError::new(state, message);
     if location == 0 { failure } else { failure.at(location) }

@@ -62,7 +62,8 @@ pub fn names_only(shape: i32) -> i32 {
         .map_or(-1, |names| row_type(names).modifier)
 }
 
-/// The type of an expression, with the fields of a row constructor or of a row that was relabelled as `record`.
+/// The type of an expression, with the fields of a row constructor or of a row that was relabelled
+/// as `record`.
 pub fn shaped_type(expr: &Expr) -> SqlType {
     limits::check();
     let ty = type_of(expr);

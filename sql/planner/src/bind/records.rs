@@ -53,7 +53,8 @@ pub(super) fn star_columns(
     all_fields(binder.catalog, &row, location_of(item)).map(Some)
 }
 
-/// Names and types of the fields of a composite value, of a domain over one, or of a record of known shape.
+/// Names and types of the fields of a composite value, of a domain over one, or of a record of
+/// known shape.
 pub(super) fn fields_of(catalog: &dyn CatalogView, row: &Expr) -> Option<Vec<(String, SqlType)>> {
     let base = functions::type_catalog::base_type(catalog.types(), type_of(row).oid);
     composite_fields(catalog, base).or_else(|| anonymous_record_fields(row))

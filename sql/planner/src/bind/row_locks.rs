@@ -1,9 +1,9 @@
 //! Locking clauses: which tables FOR UPDATE and FOR SHARE apply to.
 //!
-//! The rules are those of PostgreSQL's `transformLockingClause`. A clause applies to the FROM items that it names, or to
-//! all of them. Through a view or a subquery it applies to every table in that query's FROM, but never to a WITH query or
-//! to a subquery of an expression. Tables are marked while FROM is bound, so the shape of the plan
-//! does not matter.
+//! The rules are those of PostgreSQL's `transformLockingClause`. A clause applies to the FROM items
+//! that it names, or to all of them. Through a view or a subquery it applies to every table in that
+//! query's FROM, but never to a WITH query or to a subquery of an expression. Tables are marked
+//! while FROM is bound, so the shape of the plan does not matter.
 
 use std::sync::Arc;
 
@@ -144,7 +144,8 @@ impl RowLocks {
     }
 }
 
-/// Binds a query with its own locking state. Tables that it marks but does not lock pass to the outer query.
+/// Binds a query with its own locking state. Tables that it marks but does not lock pass to the
+/// outer query.
 pub(super) fn with_row_locks<T>(
     binder: &mut Binder<'_>,
     locks: RowLocks,

@@ -204,7 +204,8 @@ pub struct Level {
     /// For each column of a view in scope: its expression, the view and the column number. Used for
     /// column privileges.
     pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
-    /// Columns that `*` leaves out, such as those of CYCLE in a recursive term, with their qualifier.
+    /// Columns that `*` leaves out, such as those of CYCLE in a recursive term, with their
+    /// qualifier.
     pub unlisted: Vec<(String, ScopeColumn)>,
     /// Marker columns, by item name, for FROM items that are on the nullable side of an outer join
     /// and have no row key. A marker is NULL if the join found no row of its item.

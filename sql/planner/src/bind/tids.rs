@@ -1,4 +1,5 @@
-//! Comparisons with system columns. A `tid` that came from a client is first resolved to a row key (see [`types::tid`]).
+//! Comparisons with system columns. A `tid` that came from a client is first resolved to a row key
+//! (see [`types::tid`]).
 
 use types::{Datum, oid};
 

@@ -112,7 +112,8 @@ struct BoundLayer {
     positions: Vec<Option<usize>>,
 }
 
-/// The columns of views whose defaults replace the table's: position in the table, view, position in the view.
+/// The columns of views whose defaults replace the table's: position in the table, view, position
+/// in the view.
 pub type ViewDefaults = Vec<(usize, Arc<Relation>, usize)>;
 
 impl ViewRow {
@@ -357,7 +358,8 @@ pub(super) fn require_view_writes(
     }
 }
 
-/// Whether the statement reads its target. If so, each view's role needs SELECT on the columns that the view uses.
+/// Whether the statement reads its target. If so, each view's role needs SELECT on the columns that
+/// the view uses.
 pub(super) fn reads_target(
     binder: &mut Binder<'_>,
     through: Option<&WritableView>,

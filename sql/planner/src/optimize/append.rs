@@ -1,4 +1,5 @@
-//! Plans the inputs of a UNION ALL or the partitions of a table: one after the other, or merged in a wanted order.
+//! Plans the inputs of a UNION ALL or the partitions of a table: one after the other, or merged in
+//! a wanted order.
 
 use types::SqlResult;
 

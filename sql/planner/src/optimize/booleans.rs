@@ -79,8 +79,8 @@ fn or(terms: impl Iterator<Item = Expr>) -> Expr {
     Expr::Or(flat.collect())
 }
 
-/// Matches `=` or `<>` between a predicate and TRUE or FALSE. Returns the predicate's position among
-/// the arguments, and whether the comparison holds where the predicate does.
+/// Matches `=` or `<>` between a predicate and TRUE or FALSE. Returns the predicate's position
+/// among the arguments, and whether the comparison holds where the predicate does.
 fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
     let (left, kind, right) = comparison(condition)?;
     let (position, operand, truth) = match (left, right) {

@@ -26,7 +26,8 @@ pub struct Settings {
     pub sort: bool,
     pub hash_aggregate: bool,
     pub materialize: bool,
-    /// `quorate.reference_plan`: the query runs as it is written, with full scans, nested loops and sorts.
+    /// `quorate.reference_plan`: the query runs as it is written, with full scans, nested loops and
+    /// sorts.
     pub is_reference: bool,
 }
 

@@ -151,7 +151,8 @@ fn plain_aggregate(
     plain.then_some((aggregation, value))
 }
 
-/// Groups by the inner sides of the correlation's equalities, and returns the conditions that find an outer row's group.
+/// Groups by the inner sides of the correlation's equalities, and returns the conditions that find
+/// an outer row's group.
 fn group_by(
     groups: &mut Aggregation,
     correlation: &[Expr],
@@ -227,7 +228,8 @@ fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     }
 }
 
-/// The same equality over operands of one family, so that an outer row equals the key of at most one group.
+/// The same equality over operands of one family, so that an outer row equals the key of at most
+/// one group.
 fn in_one_family(equality: &Call) -> Option<Call> {
     if Family::of_operator(&equality.function).is_some() {
         return Some(equality.clone());

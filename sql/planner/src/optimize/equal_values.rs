@@ -1,7 +1,8 @@
-//! Carries a known value across a join's equality: with `a.id = 5`, `b.a_id = a.id` becomes `b.a_id = 5`.
+//! Carries a known value across a join's equality: with `a.id = 5`, `b.a_id = a.id` becomes `b.a_id
+//! = 5`.
 //!
-//! The second table can then be searched, pruned and ordered by itself. Only equalities within one type family count,
-//! because no others are transitive.
+//! The second table can then be searched, pruned and ordered by itself. Only equalities within one
+//! type family count, because no others are transitive.
 
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};

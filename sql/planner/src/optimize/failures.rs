@@ -45,8 +45,8 @@ pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     walk::conjunction(terms)
 }
 
-/// Whether a statement can go on after the expression has failed. A user-defined function or a subquery may leave
-/// state behind that only a rollback undoes.
+/// Whether a statement can go on after the expression has failed. A user-defined function or a
+/// subquery may leave state behind that only a rollback undoes.
 pub fn is_recoverable(expr: &Expr) -> bool {
     !walk::any(expr, &|part| match part {
         Expr::Call(call) => !is_builtin(&call.function),

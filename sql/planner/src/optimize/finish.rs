@@ -1,5 +1,5 @@
-//! The last step of an expression: column ids become positions, outer values become execution parameters, subqueries
-//! become plans.
+//! The last step of an expression: column ids become positions, outer values become execution
+//! parameters, subqueries become plans.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Constant folding: calls of immutable functions over constants, and the logic around TRUE, FALSE and NULL.
+//! Constant folding: calls of immutable functions over constants, and the logic around TRUE, FALSE
+//! and NULL.
 
 use functions::{EvalContext, FunctionBody, FunctionKind, Volatility, apply_cast};
 use types::{Datum, SqlType, oid};

@@ -37,8 +37,8 @@ pub fn is_known(value: &Expr, table: &Table) -> bool {
         && !walk::is_volatile(value)
 }
 
-/// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of their text, which is not
-/// the order of their operators.
+/// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of
+/// their text, which is not the order of their operators.
 pub(super) fn holds_text_search(catalog: &dyn CatalogView, ty: types::Oid) -> bool {
     limits::check();
     let ty = functions::type_catalog::base_type(catalog.types(), ty);

@@ -1,7 +1,7 @@
 //! The ranges of one B-tree or hash index that a table's conditions select.
 //!
-//! Besides the range of its leading columns, an OR or a row comparison gives one range for each alternative, and a skip
-//! scan one for each value of a leading column that has no condition.
+//! Besides the range of its leading columns, an OR or a row comparison gives one range for each
+//! alternative, and a skip scan one for each value of a leading column that has no condition.
 
 use types::Datum;
 
@@ -256,7 +256,8 @@ fn tightest(one: &Bound, other: &Bound, is_low: bool) -> Option<Bound> {
     (ty.oid < types::oid::FIRST_USER_OID).then_some(Bound { value, inclusive: true })
 }
 
-/// The alternatives of an OR or a row comparison: the term is true exactly if all conditions of one of them are.
+/// The alternatives of an OR or a row comparison: the term is true exactly if all conditions of one
+/// of them are.
 fn arms_of(term: &Expr) -> Option<Vec<Vec<Condition<'_>>>> {
     if let Expr::Or(arms) = term {
         let conditions = |arm| parts_of(arm).into_iter().map(Condition::Term).collect();

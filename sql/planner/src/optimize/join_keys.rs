@@ -1,6 +1,8 @@
-//! Pushes a join's keys into a right side that is not a plain table, such as a grouped view or a partitioned table.
+//! Pushes a join's keys into a right side that is not a plain table, such as a grouped view or a
+//! partitioned table.
 //!
-//! That side then runs once for each left row, with the row's keys as parameters, instead of once in full.
+//! That side then runs once for each left row, with the row's keys as parameters, instead of once
+//! in full.
 
 use catalog::IndexState;
 

@@ -1,5 +1,5 @@
-//! Chooses the algorithm for a join of two inputs: an index join, a parameterized right side, a hash
-//! join, a merge join or a nested loop, in this order of preference.
+//! Chooses the algorithm for a join of two inputs: an index join, a parameterized right side, a
+//! hash join, a merge join or a nested loop, in this order of preference.
 
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -84,8 +84,8 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // A nested loop could evaluate any condition of a FULL JOIN. PostgreSQL rejects all but constant
-    // ones, and so does the normal plan.
+    // A nested loop could evaluate any condition of a FULL JOIN. PostgreSQL rejects all but
+    // constant ones, and so does the normal plan.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
         || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference

@@ -357,7 +357,8 @@ pub fn best(
     JoinOrder { order: all_rows.order, stops_early: false }
 }
 
-/// The size and the dependencies of each input. The last `nodes` are the right sides of the `filters`.
+/// The size and the dependencies of each input. The last `nodes` are the right sides of the
+/// `filters`.
 fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -> Vec<Leaf> {
     let count = nodes.len();
     let inner = count - filters.len();

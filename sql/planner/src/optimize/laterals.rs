@@ -1,5 +1,5 @@
-//! Turns an inner join with a LATERAL subquery that only filters by the left row into an ordinary join, so that either
-//! side can come first.
+//! Turns an inner join with a LATERAL subquery that only filters by the left row into an ordinary
+//! join, so that either side can come first.
 
 use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
 use crate::logical::{Join, Logical, Subquery};

@@ -108,8 +108,8 @@ pub fn provided(
     count
 }
 
-/// Whether the plan yields no NULL at this position. NOT NULL holds where a table is read; an outer join or a grouping
-/// set above it adds NULLs.
+/// Whether the plan yields no NULL at this position. NOT NULL holds where a table is read; an outer
+/// join or a grouping set above it adds NULLs.
 pub fn never_null(plan: &Plan, position: usize) -> bool {
     limits::check();
     let of_column = |input: &Plan, value: Option<&Expr>| match value {

@@ -1,7 +1,9 @@
-//! Computes the columns of views and derived tables after the joins and filters that drop their rows.
+//! Computes the columns of views and derived tables after the joins and filters that drop their
+//! rows.
 //!
-//! `SELECT value::int AS n FROM answer` must not fail for a row that a join above it drops. As in PostgreSQL, this holds
-//! for plain subqueries only: one that groups, sorts or limits its rows computes its columns itself.
+//! `SELECT value::int AS n FROM answer` must not fail for a row that a join above it drops. As in
+//! PostgreSQL, this holds for plain subqueries only: one that groups, sorts or limits its rows
+//! computes its columns itself.
 
 use super::failures::may_fail;
 use super::push::substituted;

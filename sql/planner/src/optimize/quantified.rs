@@ -15,7 +15,8 @@ use crate::families::Family;
 use crate::intrinsics;
 use crate::walk::type_of;
 
-/// Matches `operand < ANY (array)`, or `<=`, `>` or `>=`, and returns `(operand, comparison, bound)`.
+/// Matches `operand < ANY (array)`, or `<=`, `>` or `>=`, and returns `(operand, comparison,
+/// bound)`.
 pub fn any_as_bound<'e>(
     types: &dyn TypeCatalog,
     condition: &'e Expr,

@@ -1,8 +1,9 @@
 //! Row goals: the cost of reading only the first rows of an input, for a LIMIT, an EXISTS or a
 //! cursor.
 //!
-//! A goal passes down the tree in [`super::physical::Need::limit`], scaled by what each node drops or multiplies. These
-//! estimates are made on the logical tree, so that a choice between plans does not have to build each of them.
+//! A goal passes down the tree in [`super::physical::Need::limit`], scaled by what each node drops
+//! or multiplies. These estimates are made on the logical tree, so that a choice between plans does
+//! not have to build each of them.
 
 use super::access::{Access, access_paths};
 use super::cost::{DISABLED, Settings};
@@ -203,7 +204,8 @@ pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     accesses.retain(|_| dropped.next() == Some(false));
 }
 
-/// The [`grouping_order`] of an aggregation, over its input's columns; `None` for grouping sets and without keys.
+/// The [`grouping_order`] of an aggregation, over its input's columns; `None` for grouping sets and
+/// without keys.
 pub fn input_order(
     planner: &Planner<'_>,
     aggregation: &Aggregation,

@@ -1,5 +1,5 @@
-//! Searches a table for each row of a join's other side by conditions that are not equalities: an OR over several
-//! indexes, a range, or an operator of an inverted index.
+//! Searches a table for each row of a join's other side by conditions that are not equalities: an
+//! OR over several indexes, a range, or an operator of an inverted index.
 
 use super::access::access_paths;
 use super::join_keys::{ParameterizedSide, RESTART_COST};

@@ -131,7 +131,8 @@ impl Estimator<'_> {
         stable_values::present_value(expr, self.catalog.evaluation())
     }
 
-    /// The rows of the column's table that ANALYZE counted, if there were any, and those added since.
+    /// The rows of the column's table that ANALYZE counted, if there were any, and those added
+    /// since.
     fn analyzed_and_added(&self, id: ColumnId) -> Option<(f64, f64)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
         let analyzed = self.catalog.statistics(facts.table)?.rows;

@@ -1,4 +1,5 @@
-//! `key IN (SELECT …)` with a small subquery: looks up its distinct values instead of scanning the table.
+//! `key IN (SELECT …)` with a small subquery: looks up its distinct values instead of scanning the
+//! table.
 
 use types::SqlResult;
 

@@ -1,6 +1,7 @@
 //! EXISTS and IN as semi-joins and anti-joins.
 //!
-//! A subquery stays in [`Columns::subqueries`] when it becomes a join, because another copy of its expression may still run it.
+//! A subquery stays in [`Columns::subqueries`] when it becomes a join, because another copy of its
+//! expression may still run it.
 
 use types::{Datum, SqlType};
 
@@ -212,7 +213,8 @@ fn correlated_in(
     on
 }
 
-/// A condition that may fail, other than an equality that a join within the subquery could need as its key.
+/// A condition that may fail, other than an equality that a join within the subquery could need as
+/// its key.
 pub fn is_fallible_filter(term: &Expr) -> bool {
     let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
     may_fail(term)

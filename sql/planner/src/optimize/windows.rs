@@ -134,8 +134,8 @@ fn run_condition<'e>(term: &'e Expr, calls: &[(ColumnId, WindowCall)]) -> Option
     )
 }
 
-/// Puts a limit on a window without partitions if one of the conditions above it is a run condition.
-/// The conditions still filter the rows within the limit.
+/// Puts a limit on a window without partitions if one of the conditions above it is a run
+/// condition. The conditions still filter the rows within the limit.
 pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     let Logical::Window { partition, calls, .. } = &window else { return window };
     // A volatile condition is evaluated for every row.

@@ -1,7 +1,8 @@
 //! The grammar: recursive descent for statements and clauses, precedence climbing for expressions.
 //!
 //! The parser never backtracks, so its time is linear in the number of tokens. Recursion is bounded
-//! by [`MAX_DEPTH`], [`MAX_CHAIN`] and [`MAX_HEIGHT`], which give 54001 as PostgreSQL's `max_stack_depth` does.
+//! by [`MAX_DEPTH`], [`MAX_CHAIN`] and [`MAX_HEIGHT`], which give 54001 as PostgreSQL's
+//! `max_stack_depth` does.
 
 mod alter;
 mod create;

@@ -1,7 +1,7 @@
 //! Repairs the engine's folder after a crash, before fjall opens it.
 //!
-//! fjall creates its files in several steps, and cannot open a folder in which only some were made. Such a folder is emptied,
-//! but only if its contents prove that nothing was ever stored in it.
+//! fjall creates its files in several steps, and cannot open a folder in which only some were made.
+//! Such a folder is emptied, but only if its contents prove that nothing was ever stored in it.
 //!
 //! After a failed fsync, Linux marks the unwritten pages as clean. fjall would replay them from the
 //! page cache and append to its journal, and a reboot would then leave a hole before writes that
@@ -61,7 +61,8 @@ fn names(folder: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(folder)?.map(|entry| entry.map(name)).collect()
 }
 
-/// Whether the folder has no keyspace for rows, no journal record, and nothing that fjall does not create first.
+/// Whether the folder has no keyspace for rows, no journal record, and nothing that fjall does not
+/// create first.
 fn is_unused(folder: &Path) -> io::Result<bool> {
     let names = names(folder)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);

@@ -1,8 +1,9 @@
 //! Compacts on a dedicated thread during a bulk load.
 //!
-//! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites that level. fjall's worker runs one
-//! compaction per flush, and under a load it always chooses level 0. This thread keeps level 1 small instead, in small files.
-//! Those that hold only loaded rows overlap nothing below and move down without being rewritten.
+//! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites that level.
+//! fjall's worker runs one compaction per flush, and under a load it always chooses level 0. This
+//! thread keeps level 1 small instead, in small files. Those that hold only loaded rows overlap
+//! nothing below and move down without being rewritten.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};

@@ -1,8 +1,9 @@
 //! Upgrades a folder from before version 0.2 to the current partitioning of indexes and filters.
 //!
-//! fjall stores a keyspace's options when it creates it, and has no call to change them. So they are replaced in its list of
-//! keyspaces while it is closed, by one atomic ingestion. Each file describes its own layout: old files stay readable and are
-//! replaced by compactions, and version 0.2 can still open the folder.
+//! fjall stores a keyspace's options when it creates it, and has no call to change them. So they
+//! are replaced in its list of keyspaces while it is closed, by one atomic ingestion. Each file
+//! describes its own layout: old files stay readable and are replaced by compactions, and version
+//! 0.2 can still open the folder.
 
 use std::path::Path;
 

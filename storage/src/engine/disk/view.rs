@@ -24,7 +24,8 @@ type StoredPairs = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<KvPair>> 
 
 enum Source {
     Snapshot(Snapshot),
-    /// Opens ranges on one version of the tree, whose type `lsm_tree` does not export. It has no point lookup.
+    /// Opens ranges on one version of the tree, whose type `lsm_tree` does not export. It has no
+    /// point lookup.
     Detached(Box<dyn Fn(&Bounds) -> StoredPairs + Send + Sync>),
 }
 

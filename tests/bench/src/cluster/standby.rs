@@ -7,8 +7,8 @@
 //! | write gap | the longest time between two acknowledged inserts of a client of `quorate endpoint` |
 //! | failover | the same across `kill -9` of the primary and an immediate `quorate cluster failover` |
 //!
-//! Each cluster is one node. After the switchovers every acknowledged row must exist; after a failover the missing ones are
-//! counted.
+//! Each cluster is one node. After the switchovers every acknowledged row must exist; after a
+//! failover the missing ones are counted.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -217,7 +217,8 @@ async fn follows(standby: &Server) -> Result<()> {
     waited.ok_or_else(|| format!("the standby does not follow:\n{}", standby.log()).into())
 }
 
-/// Promotes `nodes[1]` and swaps the two. Returns the write gap, and the span of the lost writes, in milliseconds.
+/// Promotes `nodes[1]` and swaps the two. Returns the write gap, and the span of the lost writes,
+/// in milliseconds.
 async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> Result<(f64, f64)> {
     follows(&nodes[1]).await?;
     let promote = async {

@@ -1,4 +1,5 @@
-//! Tells the programs the versions of the libraries that they are built with, which are in the lock file.
+//! Tells the programs the versions of the libraries that they are built with, which are in the lock
+//! file.
 
 fn main() {
     println!("cargo::rerun-if-changed=Cargo.lock");

@@ -58,7 +58,8 @@ impl Model {
         Write { id, before: Some(value), after: is_update.then_some(value + 1) }
     }
 
-    /// Records the outcome. Returns a finding if the write did not find the row as it was last acknowledged.
+    /// Records the outcome. Returns a finding if the write did not find the row as it was last
+    /// acknowledged.
     pub fn end(&mut self, write: Write, outcome: &Outcome, returned: &[Row]) -> Option<String> {
         let Write { id, before, after } = write;
         match outcome {

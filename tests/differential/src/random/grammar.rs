@@ -1,4 +1,5 @@
-//! Expands the rules of a grammar at random. `tests/differential/changes.grammar` describes the notation.
+//! Expands the rules of a grammar at random. `tests/differential/changes.grammar` describes the
+//! notation.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,9 @@
-//! Several data directories and a backup archive, packed so that they open in any folder and on any ports.
+//! Several data directories and a backup archive, packed so that they open in any folder and on any
+//! ports.
 //!
-//! Nodes store absolute paths and each other's addresses. So the paths lead through the node's working directory, which is the
-//! deployment's folder, and every stored address is redirected with `--reach`.
+//! Nodes store absolute paths and each other's addresses. So the paths lead through the node's
+//! working directory, which is the deployment's folder, and every stored address is redirected with
+//! `--reach`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

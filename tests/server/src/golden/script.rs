@@ -36,7 +36,8 @@ impl Sessions {
         sessions
     }
 
-    /// After the node was killed: panics unless every `\background` statement was still running then.
+    /// After the node was killed: panics unless every `\background` statement was still running
+    /// then.
     pub async fn assert_interrupted(self) {
         for (line, task) in self.background {
             let answer = task.await.expect("the client does not panic");

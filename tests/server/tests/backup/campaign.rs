@@ -1,6 +1,8 @@
-//! Restores to random instants equal what AS OF SYSTEM TIME read there, although nodes and the store were killed.
+//! Restores to random instants equal what AS OF SYSTEM TIME read there, although nodes and the
+//! store were killed.
 //!
-//! `BACKUP_ROUNDS` repeats the faults and `BACKUP_INSTANTS` sets the number of restores. `SEED` repeats the choices.
+//! `BACKUP_ROUNDS` repeats the faults and `BACKUP_INSTANTS` sets the number of restores. `SEED`
+//! repeats the choices.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

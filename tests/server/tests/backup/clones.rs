@@ -1,4 +1,5 @@
-//! Clones are isolated, survive restarts and their source, take new nodes, and can be backed up and cloned.
+//! Clones are isolated, survive restarts and their source, take new nodes, and can be backed up and
+//! cloned.
 
 use tests::command::assert_intact;
 use tests::{Server, forming};

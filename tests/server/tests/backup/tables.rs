@@ -1,4 +1,5 @@
-//! `quorate restore --table` brings one table's past rows into a running cluster, and leaves nothing else behind.
+//! `quorate restore --table` brings one table's past rows into a running cluster, and leaves
+//! nothing else behind.
 
 use std::process::{Command, Stdio};
 

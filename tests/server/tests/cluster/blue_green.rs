@@ -1,4 +1,5 @@
-//! `quorate blue-green` on real clusters. `TESTS_ROLLOUT_NODES=3` gives blue and green three nodes each.
+//! `quorate blue-green` on real clusters. `TESTS_ROLLOUT_NODES=3` gives blue and green three nodes
+//! each.
 
 use std::path::{Path, PathBuf};
 

@@ -144,7 +144,8 @@ async fn endpoint_clients_see_no_errors_during_drains_and_a_restart() {
     assert_eq!(counted, [committed.load(Ordering::Relaxed).to_string()]);
 }
 
-/// Locks all rows on `holder`, runs `transfer`, and checks that the locks are still held and the transaction commits.
+/// Locks all rows on `holder`, runs `transfer`, and checks that the locks are still held and the
+/// transaction commits.
 async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl FnOnce()) {
     run(holder, "begin; update t set n = n + 1").await;
     transfer();

@@ -360,7 +360,8 @@ async fn gateway_serves_through_a_storage_shard_split_and_replica_loss() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn journal_leaders_move_to_the_writing_region() {
-    // With the default timeout, syncs of 200 ms cause one election after another, and too few commits for a move.
+    // With the default timeout, syncs of 200 ms cause one election after another, and too few
+    // commits for a move.
     let regions = ["region=east", "region=west", "region=north"];
     let options =
         regions.map(|region| with_locality(region).with(&["--min-election-timeout", "1s"]));

@@ -1,4 +1,5 @@
-//! The Rust driver against real nodes. `tests/compat/drivers` runs it through kills and switchovers.
+//! The Rust driver against real nodes. `tests/compat/drivers` runs it through kills and
+//! switchovers.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};

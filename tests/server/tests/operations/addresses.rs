@@ -1,4 +1,5 @@
-//! A node that cannot join or be reached yet: signals, names that do not resolve, and wrong advertised addresses.
+//! A node that cannot join or be reached yet: signals, names that do not resolve, and wrong
+//! advertised addresses.
 
 use rustix::process::Signal;
 use tests::command::run;

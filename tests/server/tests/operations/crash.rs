@@ -1,4 +1,5 @@
-//! The node is killed at random instants under sixteen writing clients, again and again on the same directory.
+//! The node is killed at random instants under sixteen writing clients, again and again on the same
+//! directory.
 //!
 //! `CRASH_ROUNDS` is the number of kills (default 10). `CRASH_SEED` replays a failed run's
 //! accounts, amounts and delays; what a kill interrupts still depends on scheduling. Checks: D1,

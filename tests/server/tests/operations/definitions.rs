@@ -1,4 +1,5 @@
-//! Definitions that the first release stored as text: how they behave before and after their migration.
+//! Definitions that the first release stored as text: how they behave before and after their
+//! migration.
 
 use tests::command::{self, assert_intact};
 use tests::connect::{config, connect, connect_as, failure, rows};

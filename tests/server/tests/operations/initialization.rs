@@ -1,4 +1,5 @@
-//! Nodes that share one `--join` list form one cluster, and a wiped first node does not create another.
+//! Nodes that share one `--join` list form one cluster, and a wiped first node does not create
+//! another.
 
 use rustix::process::Signal;
 use tests::command::run;

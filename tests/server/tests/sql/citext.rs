@@ -1,4 +1,5 @@
-//! The type `citext`: equality, order, uniqueness and patterns without regard to case, and values kept as written.
+//! The type `citext`: equality, order, uniqueness and patterns without regard to case, and values
+//! kept as written.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

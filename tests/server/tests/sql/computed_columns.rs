@@ -1,4 +1,5 @@
-//! Virtual generated columns, which PostgreSQL has since version 18: they are computed when they are read.
+//! Virtual generated columns, which PostgreSQL has since version 18: they are computed when they
+//! are read.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

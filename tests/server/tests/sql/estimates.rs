@@ -1,4 +1,5 @@
-//! Estimates follow the clock and the growth of tables, and cached statements get the plans that their parameters need.
+//! Estimates follow the clock and the growth of tables, and cached statements get the plans that
+//! their parameters need.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -1,4 +1,5 @@
-//! Application queries read no more rows as their tables grow, unless they do in PostgreSQL. See `tests/growth/README.md`.
+//! Application queries read no more rows as their tables grow, unless they do in PostgreSQL. See
+//! `tests/growth/README.md`.
 
 mod needs_setup;
 mod queries;

@@ -1,8 +1,8 @@
 //! Row-level security with random policies. Several roles use every access path, and the results
 //! are compared with a model of the rows that each role may read, change and insert.
 //!
-//! `POLICY_SEED` replays the random choices of a failed run, `POLICY_ROUNDS` says how many sets of policies are tried. The
-//! test also passes on PostgreSQL 16 (`QUORATE_TEST_URL`).
+//! `POLICY_SEED` replays the random choices of a failed run, `POLICY_ROUNDS` says how many sets of
+//! policies are tried. The test also passes on PostgreSQL 16 (`QUORATE_TEST_URL`).
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

@@ -1,4 +1,5 @@
-//! The type `vector`: text and binary, distances, exact nearest neighbours, errors as pgvector words them.
+//! The type `vector`: text and binary, distances, exact nearest neighbours, errors as pgvector
+//! words them.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! The isolation cases of Martin Kleppmann's Hermitage suite, and our own, under optimistic snapshot isolation.
+//! The isolation cases of Martin Kleppmann's Hermitage suite, and our own, under optimistic
+//! snapshot isolation.
 //!
-//! No statement blocks; of two transactions that change the same row the second to commit is refused with 40001. Each
-//! case runs in the simple and in the extended protocol, with one, four and sixteen adjudicator shards.
+//! No statement blocks; of two transactions that change the same row the second to commit is
+//! refused with 40001. Each case runs in the simple and in the extended protocol, with one, four
+//! and sixteen adjudicator shards.
 
 use tests::script::{Protocol, Script, deviations};
 use tests::{Options, Server};

@@ -1,4 +1,5 @@
-//! `quorate bench`: TPC-C keeps its consistency conditions, each condition notices damage, and counters are exact.
+//! `quorate bench`: TPC-C keeps its consistency conditions, each condition notices damage, and
+//! counters are exact.
 
 use std::process::{Command, Output};
 

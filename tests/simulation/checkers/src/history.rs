@@ -94,8 +94,9 @@ impl Recorder {
 pub struct Malformed(pub String);
 
 impl History {
-    /// Reads the array of events of `corpus/corpus.jsonl`: `process`, `type` (`invoke`, `ok`, `fail`, `info`) and
-    /// `value`, a list of `["append", key, value]` and `["r", key, list or null]`.
+    /// Reads the array of events of `corpus/corpus.jsonl`: `process`, `type` (`invoke`, `ok`,
+    /// `fail`, `info`) and `value`, a list of `["append", key, value]` and `["r", key, list or
+    /// null]`.
     pub fn from_json(events: &Value) -> Result<History, Malformed> {
         let events = events.as_array().ok_or_else(|| Malformed("no array of events".to_owned()))?;
         let mut recorder = Recorder::default();

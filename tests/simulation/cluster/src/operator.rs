@@ -1,7 +1,9 @@
-//! The simulated operator: starts and destroys machines, sends cluster commands and waits for their effect.
+//! The simulated operator: starts and destroys machines, sends cluster commands and waits for their
+//! effect.
 //!
-//! Each [`Operation`] expands into steps, which run in order. A failed command is retried on a random node. A step that does
-//! not complete after the faults have stopped is a liveness violation.
+//! Each [`Operation`] expands into steps, which run in order. A failed command is retried on a
+//! random node. A step that does not complete after the faults have stopped is a liveness
+//! violation.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -271,7 +271,8 @@ impl World {
         }
     }
 
-    /// Forms the cluster, runs the clients and the script under faults, and then requires everything to recover.
+    /// Forms the cluster, runs the clients and the script under faults, and then requires
+    /// everything to recover.
     pub fn run(&mut self) {
         let plan = self.plan.clone();
         self.complete(Operator::forming(&plan));

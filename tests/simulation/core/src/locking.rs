@@ -62,7 +62,8 @@ fn owner(transaction: usize) -> Owner {
 }
 
 impl World {
-    /// Takes the next step of a transaction whose snapshot has become readable. Returns whether it may commit now.
+    /// Takes the next step of a transaction whose snapshot has become readable. Returns whether it
+    /// may commit now.
     pub(crate) fn step_locking(&mut self, transaction: usize) -> bool {
         let (node, now) = (self.transactions[transaction].node, self.now);
         let fresh = match self.plan.rule {

@@ -1,9 +1,10 @@
-//! An abstract model of rows that are committed ahead of their transaction (`docs/internals/decisions/commit-protocol.md`), searched
-//! exhaustively.
+//! An abstract model of rows that are committed ahead of their transaction
+//! (`docs/internals/decisions/commit-protocol.md`), searched exhaustively.
 //!
-//! One transaction creates a table, and its statements insert and update two rows. It may open a cursor, set a savepoint, roll
-//! back to it, restart a statement and move its snapshot. At any time a garbage collector that knows nothing of the transaction
-//! may delete the table's rows. The transaction must behave like one that keeps all its writes until COMMIT.
+//! One transaction creates a table, and its statements insert and update two rows. It may open a
+//! cursor, set a savepoint, roll back to it, restart a statement and move its snapshot. At any time
+//! a garbage collector that knows nothing of the transaction may delete the table's rows. The
+//! transaction must behave like one that keeps all its writes until COMMIT.
 //!
 //! Like [`staged`](crate::staged), this does not run the production code.
 
@@ -290,7 +291,8 @@ impl Model {
         }
     }
 
-    /// The number of reachable states in which the transaction has committed, or a shortest path to a violation.
+    /// The number of reachable states in which the transaction has committed, or a shortest path to
+    /// a violation.
     pub fn explore(&self) -> Result<usize, (Violation, Vec<Action>)> {
         let writes = (0..KEYS).flat_map(|key| [Action::Write(key), Action::Touch(key)]);
         let others = [

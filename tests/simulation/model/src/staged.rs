@@ -1,4 +1,5 @@
-//! An abstract model of large transactions and revalidation (`docs/using/large-transactions.md`), searched exhaustively.
+//! An abstract model of large transactions and revalidation (`docs/using/large-transactions.md`),
+//! searched exhaustively.
 //!
 //! Three transactions write or lock two keys of one table; each key is in its own block. Ordinary
 //! commits are atomic steps here; the rest of this crate checks that they are. At any time the

@@ -1,4 +1,5 @@
-//! The control socket in a node's data directory: one JSON request and one JSON response, a line each.
+//! The control socket in a node's data directory: one JSON request and one JSON response, a line
+//! each.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

@@ -1,4 +1,5 @@
-//! `quorate restore --table`: copies the past rows of one table into a new table of a running cluster.
+//! `quorate restore --table`: copies the past rows of one table into a new table of a running
+//! cluster.
 //!
 //! A [temporary clone](temporary_clone) serves the database as of the target time, so only the
 //! system tables and this table are read from the archive. [`definition`] derives the new table's
@@ -32,7 +33,8 @@ use crate::status;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One table")]
 pub struct TableOptions {
-    /// Copy this table's past rows into a new table of the running cluster. The archive defaults to the cluster's own.
+    /// Copy this table's past rows into a new table of the running cluster. The archive defaults to
+    /// the cluster's own.
     #[arg(long, conflicts_with_all = ["reset_admin_password", "skip_sequences"], value_name = "[SCHEMA.]NAME")]
     pub table: Option<String>,
     /// Name of the new table, which must not exist [default: NAME_restored].
@@ -51,7 +53,8 @@ pub struct TableOptions {
     /// directory].
     #[arg(long, requires = "table")]
     password: Option<String>,
-    /// Where to put a temporary copy of the system tables [default: the system's temporary directory].
+    /// Where to put a temporary copy of the system tables [default: the system's temporary
+    /// directory].
     #[arg(long, requires = "table", value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
 }

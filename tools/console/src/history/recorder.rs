@@ -25,7 +25,8 @@ impl Recorder {
         INTERVAL - Duration::from_nanos((now.as_nanos() % INTERVAL.as_nanos()) as u64)
     }
 
-    /// Records the metrics, given in the Prometheus text format. If slots were missed, they share the increase.
+    /// Records the metrics, given in the Prometheus text format. If slots were missed, they share
+    /// the increase.
     pub fn record(&mut self, now: Duration, metrics: &str, usage: Option<Usage>) {
         let slot = now.div_duration_f64(INTERVAL).round() as u64;
         if slot <= self.previous.0 {

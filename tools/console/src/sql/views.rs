@@ -1,4 +1,5 @@
-//! The statements behind the console's pages. They run as the role that signed in, so the server decides what it sees.
+//! The statements behind the console's pages. They run as the role that signed in, so the server
+//! decides what it sees.
 
 /// The settings of the connection that runs these statements. The search path keeps user-defined
 /// objects from shadowing the names that the statements use.

@@ -92,7 +92,8 @@ impl ReplySocket {
             let mut buffer =
                 libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
             let mut message = origin.message(&mut buffer);
-            // SAFETY: each pointer of the message is to a live, writable buffer of the length given beside it.
+            // SAFETY: each pointer of the message is to a live, writable buffer of the length given
+            // beside it.
             let count = unsafe { libc::recvmsg(self.0.as_raw_fd(), &raw mut message, 0) };
             let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
             origin.peer_length = message.msg_namelen;
@@ -108,7 +109,8 @@ impl ReplySocket {
             let iov_base = bytes.as_ptr().cast_mut().cast();
             let mut buffer = libc::iovec { iov_base, iov_len: bytes.len() };
             let message = origin.message(&mut buffer);
-            // SAFETY: each pointer of the message is to a live buffer of the length given beside it, which is only read.
+            // SAFETY: each pointer of the message is to a live buffer of the length given beside
+            // it, which is only read.
             let count = unsafe { libc::sendmsg(self.0.as_raw_fd(), &raw const message, 0) };
             if count < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
         };

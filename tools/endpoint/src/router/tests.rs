@@ -1,4 +1,5 @@
-//! The routing rules. Node 2 of cluster `a` has the addresses `a2:1` (SQL), `a2:2` (reader) and `a2:3` (HTTP).
+//! The routing rules. Node 2 of cluster `a` has the addresses `a2:1` (SQL), `a2:2` (reader) and
+//! `a2:3` (HTTP).
 
 use topology::ClusterRole::{Fenced, Primary, Seeding, Standby, Switching};
 

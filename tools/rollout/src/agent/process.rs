@@ -51,7 +51,8 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 
 /// The node that runs on a data directory.
 ///
-/// The id in the lock file is trusted only if that process has the file open: it may be stale, or from another pid namespace.
+/// The id in the lock file is trusted only if that process has the file open: it may be stale, or
+/// from another pid namespace.
 pub fn lock_holder(data_dir: &Path) -> Option<ProcessId> {
     let lock = data_dir.join("lock");
     let pid = std::fs::read_to_string(&lock).ok()?.trim().parse().ok()?;

@@ -1,8 +1,9 @@
 //! Returns a cluster's upgraded nodes to their previous binaries.
 //!
-//! The cluster is unhealthy by assumption, so the order differs from an upgrade's. Nodes that are down are restarted first and
-//! without waiting, because the quorum may need all of them. Nodes that still serve follow one at a time, and never at the cost
-//! of the quorum. Draining is tried, but a broken binary may be unable to commit it.
+//! The cluster is unhealthy by assumption, so the order differs from an upgrade's. Nodes that are
+//! down are restarted first and without waiting, because the quorum may need all of them. Nodes
+//! that still serve follow one at a time, and never at the cost of the quorum. Draining is tried,
+//! but a broken binary may be unable to commit it.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Weekly maintenance windows, such as `Mon-Fri 22:00-02:00`, in a time zone.
 //!
-//! A window is open while the local clock shows a time within it. On a day with a daylight saving change it is therefore an
-//! hour shorter or longer.
+//! A window is open while the local clock shows a time within it. On a day with a daylight saving
+//! change it is therefore an hour shorter or longer.
 
 use std::str::FromStr;
 

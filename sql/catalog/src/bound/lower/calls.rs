@@ -136,7 +136,8 @@ impl Lowering<'_> {
         Some(ast::WindowFrame { unit, start: bounds.next()?, end: bounds.next(), exclusion })
     }
 
-    /// A sort or grouping key. A constant always gets a cast, because a bare number would be a select list position.
+    /// A sort or grouping key. A constant always gets a cast, because a bare number would be a
+    /// select list position.
     pub(super) fn key(&mut self, key: &Node) -> Option<Expr> {
         match (key, self.node(key)?) {
             (Node::Constant { ty, .. }, bare @ Expr::Literal(_)) => self.cast(bare, *ty),

@@ -1,6 +1,7 @@
 //! Lowers tests, CASE, subqueries and the constructs that compare with an implied operator.
 //!
-//! IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. They are expanded if it is user-defined.
+//! IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. They are expanded
+//! if it is user-defined.
 
 use syntax::ast::{self, Expr, IsTest, LiteralValue, Quantifier};
 

@@ -84,7 +84,8 @@ impl Lowering<'_> {
         Some(Expr::TypeCast(Box::new(ast::TypeCast { expr, type_name, location: NOWHERE })))
     }
 
-    /// A literal, with a cast unless the literal has the type by itself. A negative number is a string with a cast.
+    /// A literal, with a cast unless the literal has the type by itself. A negative number is a
+    /// string with a cast.
     fn constant(&self, ty: Type, value: &Value) -> Option<Expr> {
         let text = ConstantText {
             tree: self.tree,

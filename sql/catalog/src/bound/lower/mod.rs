@@ -1,7 +1,8 @@
 //! Lowers a bound tree to the binder's input, with the catalog's current names.
 //!
-//! The result is a syntax tree that the parser could have produced, so the binder needs no rules of its own for stored
-//! definitions. Methods return `None` if the tree refers to an object that does not exist.
+//! The result is a syntax tree that the parser could have produced, so the binder needs no rules of
+//! its own for stored definitions. Methods return `None` if the tree refers to an object that does
+//! not exist.
 
 mod calls;
 mod comparisons;
@@ -26,8 +27,8 @@ const NOWHERE: ast::Location = 0;
 pub(super) enum Naming {
     /// Every function and operator is pinned to one overload.
     Pinned,
-    /// User-defined objects are qualified, but overloads are resolved again. For nodes of cluster version 1, and for
-    /// binding an expression again after a column's type has changed.
+    /// User-defined objects are qualified, but overloads are resolved again. For nodes of cluster
+    /// version 1, and for binding an expression again after a column's type has changed.
     Portable,
 }
 
@@ -67,7 +68,8 @@ impl<'a> Lowering<'a> {
         self.each(queries, Self::statement)
     }
 
-    /// The SQL of the lowered tree. An expression is a single operand, so it can be embedded in other SQL.
+    /// The SQL of the lowered tree. An expression is a single operand, so it can be embedded in
+    /// other SQL.
     pub fn sql(self) -> Option<String> {
         match self.tree.root {
             Root::Expression(_) => self.expression().as_ref().map(syntax::deparse_operand),

@@ -1,4 +1,5 @@
-//! Lowers references to relations, types, functions, operators and collations to their current names.
+//! Lowers references to relations, types, functions, operators and collations to their current
+//! names.
 
 use syntax::ast::{self, IntervalFields};
 use types::{Oid, builtin, oid};

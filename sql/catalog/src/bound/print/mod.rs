@@ -1,4 +1,5 @@
-//! Prints a bound tree for `pg_get_viewdef`, `pg_get_expr` and messages, with the catalog's current names. It infers no types.
+//! Prints a bound tree for `pg_get_viewdef`, `pg_get_expr` and messages, with the catalog's current
+//! names. It infers no types.
 //!
 //! Methods return `None` if the tree refers to something that does not exist.
 

@@ -20,7 +20,8 @@ pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) 
     }
 }
 
-/// The length modifier of a domain over `char(n)`. The index keys of such a domain keep their padding.
+/// The length modifier of a domain over `char(n)`. The index keys of such a domain keep their
+/// padding.
 fn padded_domain_modifier(env: &dyn Environment, ty: Oid) -> Option<i32> {
     (ty != oid::BPCHAR && env.base_type(ty) == oid::BPCHAR).then(|| env.domain_modifier(ty))
 }

@@ -1,4 +1,5 @@
-//! Maintains the index entries of a written row, and checks unique and exclusion constraints on them.
+//! Maintains the index entries of a written row, and checks unique and exclusion constraints on
+//! them.
 
 use bytes::Bytes;
 use planner::plan::{TargetIndex, deferrable_arbiter_error};

@@ -1,4 +1,5 @@
-//! The Daitch-Mokotoff soundex: all codes of six digits that a name has under its possible pronunciations.
+//! The Daitch-Mokotoff soundex: all codes of six digits that a name has under its possible
+//! pronunciations.
 
 use limits::Checked;
 

@@ -1,6 +1,8 @@
-//! Finds the positions at which a node can end: a Thompson NFA, run as a DFA that is built on demand.
+//! Finds the positions at which a node can end: a Thompson NFA, run as a DFA that is built on
+//! demand.
 //!
-//! A back reference is approximated by the body of its group, so positions are then only candidates.
+//! A back reference is approximated by the body of its group, so positions are then only
+//! candidates.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
-//! Divides a match among the parts of the pattern, which sets the groups and verifies back references.
+//! Divides a match among the parts of the pattern, which sets the groups and verifies back
+//! references.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};

@@ -1,4 +1,5 @@
-//! Character classes and bracket expressions. Classes are tested, never expanded, so `\w{255}` is as small as `a{255}`.
+//! Character classes and bracket expressions. Classes are tested, never expanded, so `\w{255}` is
+//! as small as `a{255}`.
 
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
@@ -16,7 +17,8 @@ pub(crate) fn is_mark(character: char) -> bool {
     !character.is_ascii() && GeneralCategoryGroup::Mark.contains(category(character))
 }
 
-/// As in POSIX locales, only `0` to `9` are digits, and the digits of other scripts count as letters.
+/// As in POSIX locales, only `0` to `9` are digits, and the digits of other scripts count as
+/// letters.
 pub(crate) fn is_letter(character: char) -> bool {
     character.is_alphabetic()
         || (!character.is_ascii() && category(character) == GeneralCategory::DecimalNumber)
@@ -119,7 +121,8 @@ impl CharacterSet {
                 Item::Complement(class) => !(has_class && class(character)),
             })
         };
-        // Only a case pair counts: the Kelvin sign has `k` as its lower case, but is not in `[a-z]`.
+        // Only a case pair counts: the Kelvin sign has `k` as its lower case, but is not in
+        // `[a-z]`.
         let has_other_case = || {
             let (lower, upper) = (lower_char(character), upper_char(character));
             (upper_char(lower) == character && has(lower))

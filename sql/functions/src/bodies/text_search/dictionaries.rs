@@ -1,4 +1,5 @@
-//! Text search dictionaries: the templates `simple`, `snowball` and `unaccent`, and the built-in languages.
+//! Text search dictionaries: the templates `simple`, `snowball` and `unaccent`, and the built-in
+//! languages.
 
 use std::collections::HashSet;
 use std::sync::OnceLock;

@@ -1,5 +1,5 @@
-//! The rules of `unaccent`: Unicode's compatibility decomposition without accents, and ASCII spellings of Latin letters
-//! and punctuation that do not decompose.
+//! The rules of `unaccent`: Unicode's compatibility decomposition without accents, and ASCII
+//! spellings of Latin letters and punctuation that do not decompose.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

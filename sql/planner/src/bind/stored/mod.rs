@@ -132,7 +132,8 @@ struct Builder<'a> {
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,
-    /// The kinds of the functions that the current query has called, outside its subqueries and FROM clause.
+    /// The kinds of the functions that the current query has called, outside its subqueries and
+    /// FROM clause.
     called: Vec<functions::FunctionKind>,
     properties: Properties,
 }
@@ -233,7 +234,8 @@ impl<'a> Context<'a> {
     fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
 
-        // Trigger conditions and function bodies may have been stored without a check of schema privileges.
+        // Trigger conditions and function bodies may have been stored without a check of schema
+        // privileges.
         let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
         let origin = match self.input {
             Input::Statement => TextOrigin::Statement,

@@ -59,7 +59,8 @@ pub(super) struct ColumnNote {
     pub origin: Origin,
 }
 
-/// The source of a column: a FROM item by its number, or a row of the table that owns the definition.
+/// The source of a column: a FROM item by its number, or a row of the table that owns the
+/// definition.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Provider {
     Item(u32),

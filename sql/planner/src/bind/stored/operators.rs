@@ -1,4 +1,5 @@
-//! Builds operators, and the constructs that are defined by operators: BETWEEN, IN, LIKE and row comparisons.
+//! Builds operators, and the constructs that are defined by operators: BETWEEN, IN, LIKE and row
+//! comparisons.
 
 use catalog::PG_CATALOG;
 use catalog::bound::Reference;

@@ -10,7 +10,8 @@ const ADDS: &str = "/* adds ";
 #[derive(Clone, Default)]
 pub struct Transaction {
     pub is_block: bool,
-    /// The statements that changed or locked rows, or may have, including those that were rolled back to a savepoint.
+    /// The statements that changed or locked rows, or may have, including those that were rolled
+    /// back to a savepoint.
     pub statements: String,
     /// How many commits preceded the transaction's latest DECLARE.
     pub commits_before_cursor: usize,

@@ -65,7 +65,8 @@ struct Round<'a> {
     report: Report,
 }
 
-/// Compares Quorate with `postgres` if there is one, and otherwise checks the invariants after each transaction.
+/// Compares Quorate with `postgres` if there is one, and otherwise checks the invariants after each
+/// transaction.
 pub fn run(
     schedule: &Schedule,
     episodes: &[Episode],

@@ -41,7 +41,8 @@ impl Status {
         }
     }
 
-    /// PostgreSQL names only one of several sessions that share a row lock, so one common blocker is enough.
+    /// PostgreSQL names only one of several sessions that share a row lock, so one common blocker
+    /// is enough.
     pub fn agrees_with(&self, other: &Status) -> bool {
         match (self, other) {
             (Status::Waiting(own), Status::Waiting(others)) => !own.is_disjoint(others),
@@ -95,7 +96,8 @@ impl Session {
     fn open(address: &Address, settings: &str) -> Result<Session, String> {
         let failed = |error: io::Error| format!("{}:{}: {error}", address.host, address.port);
         let mut connection = Connection::open(address).map_err(failed)?;
-        // The round ends a deadlock itself, because the server's choice of a victim depends on timing.
+        // The round ends a deadlock itself, because the server's choice of a victim depends on
+        // timing.
         let sql = format!(
             "set search_path = {SCHEMA}; set deadlock_timeout = '1h'; {settings}; select pg_backend_pid()"
         );
@@ -177,7 +179,8 @@ impl Sessions {
 
     /// Returns when the session's statement has ended or waits for a lock.
     ///
-    /// Both servers release locks before they answer the statement that releases them, so no wait is reported late.
+    /// Both servers release locks before they answer the statement that releases them, so no wait
+    /// is reported late.
     pub fn settle(&mut self, session: usize) -> Result<Status, String> {
         let sql = format!("select unnest(pg_blocking_pids({}))", self.sessions[session].process_id);
         let mut poll = FIRST_POLL;

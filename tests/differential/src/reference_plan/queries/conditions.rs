@@ -1,4 +1,5 @@
-//! Conditions and subqueries in expressions. None of them can fail, because a condition may be evaluated early.
+//! Conditions and subqueries in expressions. None of them can fail, because a condition may be
+//! evaluated early.
 
 use rand::seq::IndexedRandom;
 

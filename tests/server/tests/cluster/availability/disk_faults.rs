@@ -51,7 +51,8 @@ fn run_command(server: &Server, arguments: &[&str]) {
     assert!(output.status.success(), "{output:?}\n{}", server.log());
 }
 
-/// Three nodes, of which the first is the preferred leader of both journals, and a client of the second.
+/// Three nodes, of which the first is the preferred leader of both journals, and a client of the
+/// second.
 async fn cluster(first: Options) -> (Vec<Server>, Client) {
     cluster_with(first, Options::default()).await
 }

@@ -1,4 +1,5 @@
-//! A node is paused beyond every lease during loads, rewrites and index builds, while another node restarts.
+//! A node is paused beyond every lease during loads, rewrites and index builds, while another node
+//! restarts.
 //!
 //! Each change must be fully applied if it was acknowledged, absent if it was rejected, and one of
 //! the two otherwise. The nodes run with tiny thresholds, so even a few rows are committed ahead or

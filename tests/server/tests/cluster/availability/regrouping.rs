@@ -7,7 +7,8 @@ use super::until;
 
 #[test]
 fn journal_leaders_move_to_one_node_after_separate_elections() {
-    // With the default timeout, each stall of an overloaded machine would scatter the leaders again.
+    // With the default timeout, each stall of an overloaded machine would scatter the leaders
+    // again.
     let options = Options::adjudicators(8).with(&["--min-election-timeout=3s"]);
     let servers = forming::nodes(3, &options);
     // Followers of an unresponsive leader campaign after random timeouts, so the journals elect

@@ -1,4 +1,5 @@
-//! Neither a witness nor an absent node pins the log, and a node that was left behind recovers by itself.
+//! Neither a witness nor an absent node pins the log, and a node that was left behind recovers by
+//! itself.
 
 use rustix::process::Signal;
 use tests::connect::{connect, rows};

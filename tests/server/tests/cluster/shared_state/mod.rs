@@ -1,4 +1,5 @@
-//! State outside of table rows: sequences, sessions, logins and privileges, across nodes and query processors.
+//! State outside of table rows: sequences, sessions, logins and privileges, across nodes and query
+//! processors.
 
 mod catalog;
 mod credentials;

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::session::Form;
 
-/// The types that a parameter can be sent with, and their OIDs. Without a type, the server infers one.
+/// The types that a parameter can be sent with, and their OIDs. Without a type, the server infers
+/// one.
 const TYPES: &[(&str, u32)] = &[
     ("", 0),
     ("bool", 16),

@@ -1,7 +1,8 @@
-//! Races each kind of DDL against each kind of write and DDL on two nodes, in both commit orders. The result must equal
-//! a serial order of the transactions that committed, and pg_dump must work.
+//! Races each kind of DDL against each kind of write and DDL on two nodes, in both commit orders.
+//! The result must equal a serial order of the transactions that committed, and pg_dump must work.
 //!
-//! By default a seeded sample runs. `RACES=all` runs every pair, `RACES=N` that many races, `RACE=N` only race N.
+//! By default a seeded sample runs. `RACES=all` runs every pair, `RACES=N` that many races,
+//! `RACE=N` only race N.
 
 use std::collections::HashMap;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Transactions that outlive the retention of row versions, their query processor and their adjudicator.
+//! Transactions that outlive the retention of row versions, their query processor and their
+//! adjudicator.
 
 use tests::connect::{connect, failure, rows};
 use tests::server::{metric, wait_for_increase};

@@ -24,7 +24,8 @@ use crate::plan::Mutant;
 
 /// The time between two checks of all rows.
 const STEP: u64 = 100 * MILLI;
-/// How long all clusters must look settled. A standby shows no error until it has tried to reach its primary.
+/// How long all clusters must look settled. A standby shows no error until it has tried to reach
+/// its primary.
 const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]

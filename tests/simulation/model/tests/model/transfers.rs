@@ -1,4 +1,5 @@
-//! Planned leader transfers: every interleaving upholds the properties, and each rule of the handover is needed.
+//! Planned leader transfers: every interleaving upholds the properties, and each rule of the
+//! handover is needed.
 
 use adjudicator::Mutation;
 use model::{Property, explore, scenarios};

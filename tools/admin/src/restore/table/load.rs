@@ -1,7 +1,8 @@
 //! Streams the past rows into the new table, which becomes visible atomically.
 //!
-//! The first attempt is one transaction, which leaves nothing behind whatever happens to this process. If that exceeds the
-//! cluster's limits, the next one fills a staging table in smaller transactions, and the last of them renames it.
+//! The first attempt is one transaction, which leaves nothing behind whatever happens to this
+//! process. If that exceeds the cluster's limits, the next one fills a staging table in smaller
+//! transactions, and the last of them renames it.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -201,7 +202,8 @@ impl Attempt<'_> {
 /// staging table.
 async fn roll_back(session: &Session) {
     loop {
-        // A cancel request misses a statement that has been sent but has not begun, so it is repeated.
+        // A cancel request misses a statement that has been sent but has not begun, so it is
+        // repeated.
         let rollback = session.client.batch_execute("ROLLBACK");
         if tokio::time::timeout(CANCEL_INTERVAL, rollback).await.is_ok() {
             return;

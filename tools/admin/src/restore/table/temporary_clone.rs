@@ -1,4 +1,5 @@
-//! A clone that lives for one command: a private directory, a pin, and a node that only this command can log in to.
+//! A clone that lives for one command: a private directory, a pin, and a node that only this
+//! command can log in to.
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;

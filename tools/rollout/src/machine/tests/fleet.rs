@@ -1,4 +1,5 @@
-//! Simulated clusters and a simulated clock for the state machine. Every action is checked against the safety rules.
+//! Simulated clusters and a simulated clock for the state machine. Every action is checked against
+//! the safety rules.
 
 use std::path::Path;
 use std::time::Duration;

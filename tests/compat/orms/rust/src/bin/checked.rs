@@ -1,5 +1,5 @@
-//! sqlx's checked queries: the compiler asks the database of `DATABASE_URL` for the types of each, which `cargo sqlx prepare`
-//! does as well. `sqlx` has made the tables.
+//! sqlx's checked queries: the compiler asks the database of `DATABASE_URL` for the types of each,
+//! which `cargo sqlx prepare` does as well. `sqlx` has made the tables.
 
 use sqlx::PgPool;
 

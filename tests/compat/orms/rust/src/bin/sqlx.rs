@@ -1,4 +1,5 @@
-//! sqlx: migrations, and queries whose types are known when the program runs: sqlx URL, an empty database.
+//! sqlx: migrations, and queries whose types are known when the program runs: sqlx URL, an empty
+//! database.
 
 use std::error::Error;
 

@@ -1,7 +1,8 @@
-//! The tasks of a node in a simulation of standbys: replication, and writes that make its history visible.
+//! The tasks of a node in a simulation of standbys: replication, and writes that make its history
+//! visible.
 //!
-//! Each write adds a row that names the previous write, and sets the head row. A state that some primary had is therefore one
-//! chain from the head, without any other row.
+//! Each write adds a row that names the previous write, and sets the head row. A state that some
+//! primary had is therefore one chain from the head, without any other row.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
