@@ -112,8 +112,9 @@ impl Cluster {
         }
     }
 
-    /// Asks every shard for its floor and returns the highest. A snapshot below it cannot commit,
-    /// so a starting node waits for its watermark to reach it before it serves clients.
+    /// Asks every shard for its floor (the oldest snapshot that it accepts) and returns the
+    /// highest. A transaction with an older snapshot cannot commit, so a starting node serves
+    /// clients only once its watermark has reached this timestamp.
     pub async fn floor(&self) -> Timestamp {
         let mut floor = Timestamp::ZERO;
         for shard in self.router.map.shards() {
@@ -203,8 +204,8 @@ impl Cluster {
         self.router.map.shards().map(|shard| self.router.leader(shard))
     }
 
-    /// Has each shard that this node leads set its timestamp lead for `readers`, and close the
-    /// highest timestamp that it can without waiting.
+    /// Asks each shard that this node leads to adjust its timestamp lead to `readers`, and to close
+    /// the highest timestamp that it can close without waiting. Returns the closed timestamps.
     pub(crate) async fn close_for_push(&self, readers: &Readers) -> Vec<PushedClosedTimestamp> {
         let mut answers = Vec::new();
         for (shard, leader) in self.router.shards.iter().zip(self.leaders()) {
@@ -275,8 +276,8 @@ impl Cluster {
     }
 
     /// The commit wait: sleeps until `tau` is certainly in the past, so that every transaction that
-    /// starts after the acknowledgement has a later snapshot. A shard's replies have already
-    /// waited. The caller must wait here for an outcome that it found in any other way.
+    /// starts after the acknowledgement has a later snapshot. A shard performs this wait before it
+    /// replies. A caller that learns of a commit in any other way must call this function itself.
     pub async fn wait_until_past(&self, tau: Timestamp) {
         sleep_until_past(self.router.clock.as_ref(), tau).await;
     }
@@ -324,7 +325,8 @@ impl Cluster {
             ShardStatus::Committed { tau_commit } => {
                 return Some(Outcome::Committed { tau_commit });
             }
-            // A caller that does not know the deciding shard asks each shard about its own journal.
+            // `OtherShardDecides` also means that the commit is not in this shard's journal. A
+            // caller that does not know the deciding shard repeats the query for every shard.
             ShardStatus::NotCommitted | ShardStatus::OtherShardDecides { .. } => {
                 return Some(refused(before.floor));
             }
@@ -400,8 +402,8 @@ impl DeliverySink for Cluster {
                 let up_to = delivery.watermark;
                 let delivered =
                     Request::Delivered { after, up_to, committed: Arc::clone(&committed) };
-                // If this is dropped, the shard sees a gap and keeps assuming that the keys were
-                // written.
+                // If a full inbox drops this message, the shard notices the gap in the deliveries
+                // and keeps assuming that the keys it voted for were written, which is safe.
                 let _ = shard.inbox.try_send(delivered);
             }
         }

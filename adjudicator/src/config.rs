@@ -4,20 +4,21 @@
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp that needs it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// The stride for closed timestamps, if it is smaller. A successor commits nothing until the old
-/// ceiling has passed, so with active readers a failover takes between two thirds of this time and
-/// all of it.
+/// Replaces the stride, if it is smaller, when the ceiling is raised for a closed timestamp. A new
+/// leader commits nothing until its predecessor's ceiling has passed, so while there are readers, a
+/// failover takes between two thirds of this duration and all of it.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
-/// A shard votes only if the ceiling leaves at least this much time for the decision.
+/// A shard votes only if its ceiling is at least this far ahead, so that the deciding shard has
+/// time to choose a commit timestamp under it.
 pub const MINIMUM_ROOM_NANOS: u64 = STRIDE_NANOS / 4;
 /// Timestamps further than this ahead of the clock are refused.
 pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
-/// How long a vote without a decision waits for the journals to resolve it. After that, its keys
-/// are recorded as written at `tau_max`.
+/// How long a participant that has received no decision waits to learn the outcome from the
+/// journals. After this time it records the transaction's keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
-/// One more append may be in flight for each such interval of append latency. A commit then waits
-/// at most this long for its entry to be sent, even with a distant quorum, while a nearby quorum
-/// still gets few, large entries.
+/// The number of appends allowed in flight grows by one for each multiple of this duration in the
+/// append latency. A commit then waits at most this long for its entry to be sent, even with a
+/// distant quorum, while a nearby quorum still gets few, large entries.
 pub const ENTRY_NANOS: u64 = 1_000_000;
 /// The upper limit on appends in flight, at any latency.
 pub const IN_FLIGHT_MAX: usize = 64;
@@ -36,24 +37,25 @@ pub struct Config {
     pub max_ahead_nanos: u64,
     pub history_age_nanos: u64,
     pub assumed_keep_nanos: u64,
-    /// Keys in the conflict history.
+    /// The maximum number of keys in the conflict history.
     pub max_keys: usize,
-    /// Outcomes kept for repeated requests and status queries.
+    /// The maximum number of outcomes kept for repeated requests and status queries.
     pub max_outcomes: usize,
-    /// Tables in the schema history.
+    /// The maximum number of tables in the schema history.
     pub max_tables: usize,
-    /// Transactions that this shard has voted for, whose outcome is unknown or assumed.
+    /// The maximum number of transactions that this shard has voted for and whose outcome it does
+    /// not know yet.
     pub max_prepared: usize,
-    /// Transactions that wait for a fence or for a higher ceiling.
+    /// The maximum number of transactions that wait for a fence or for a higher ceiling.
     pub max_waiting: usize,
-    /// Transactions whose votes have arrived before their prepare.
+    /// The maximum number of transactions whose votes have arrived before their prepare.
     pub max_early_votes: usize,
-    /// Appends in flight. At the limit, decided transactions accumulate in the next entry. Slow
-    /// appends raise the limit: see [`ENTRY_NANOS`].
+    /// The maximum number of appends in flight. At the limit, decided transactions accumulate in
+    /// the next entry. Slow appends raise the limit: see [`ENTRY_NANOS`].
     pub max_in_flight: usize,
     pub max_batch_transactions: usize,
     pub max_batch_bytes: usize,
-    /// Waiting requests to close a timestamp.
+    /// The maximum number of waiting requests to close a timestamp.
     pub max_close_requests: usize,
     /// The size limits for the keys and for the outcomes in a handover. The oldest are left out.
     pub max_handover_key_bytes: usize,
@@ -128,8 +130,8 @@ pub enum Mutation {
     AbortWithoutAuthority,
     /// Hands over while the outcome of a vote is still open.
     HandOverOpenVotes,
-    /// Adopts a handover although another node has led since.
+    /// Adopts a handover although another node has been the leader since it was sent.
     AdoptFromAnyTerm,
-    /// Adopts a handover although its sender has appended since.
+    /// Adopts a handover although its sender has appended to the journal since sending it.
     AdoptAtAnyPosition,
 }

@@ -41,7 +41,7 @@ const EMPTY: Slot = Slot { tag: 0, entry: NONE };
 struct Entry {
     key: Box<[u8]>,
     hash: u64,
-    /// The last commit for each tracked class.
+    /// The key's latest commit timestamp for each tracked conflict class.
     taus: [Timestamp; TRACKED_CLASSES],
     writer: TransactionId,
     older: u32,
@@ -112,13 +112,14 @@ impl ConflictHistory {
         self.count == 0
     }
 
-    /// Drops all entries. The caller's floor must cover them.
+    /// Drops all entries. The caller must refuse snapshots older than the dropped commits, by
+    /// raising its floor.
     pub fn clear(&mut self) {
         *self = ConflictHistory::new(self.maximum, self.seed);
     }
 
-    /// Returns the most recent entries that fit into `bytes`, oldest first, and the floor that
-    /// covers the rest.
+    /// Returns the most recent entries that fit into `bytes`, oldest first. Also returns the latest
+    /// commit timestamp of the omitted entries, to which the receiver must raise its floor.
     pub(crate) fn newest(&self, bytes: usize) -> (Vec<KeyHistory>, Timestamp) {
         let (mut kept, mut floor, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         let mut at = self.newest;
@@ -137,8 +138,8 @@ impl ConflictHistory {
         (kept, floor)
     }
 
-    /// Replaces the contents with the result of [`ConflictHistory::newest`]. Returns the floor that
-    /// covers the entries that did not fit.
+    /// Replaces the contents with the result of [`ConflictHistory::newest`]. Returns the latest
+    /// commit timestamp of the entries that did not fit, to which the caller must raise its floor.
     pub(crate) fn restore(&mut self, history: Vec<KeyHistory>) -> Timestamp {
         use ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpdate};
         self.clear();
@@ -206,7 +207,8 @@ impl ConflictHistory {
     }
 
     /// Records a commit of `key`. Evicts the oldest entry if the history is full, and a few entries
-    /// older than `cutoff`. Returns the floor that covers the evicted entries.
+    /// older than `cutoff`. Returns the latest commit timestamp of the evicted entries, to which
+    /// the caller must raise its floor.
     pub fn record(
         &mut self,
         key: &[u8],

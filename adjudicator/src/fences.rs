@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use crate::classes::{Relation, relation};
 use crate::schema_history;
 
-/// Whether the decision may still arrive in time.
+/// The state of a vote's fences, which depends on whether the deciding shard's decision is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// Conflicting transactions wait or abort.
@@ -27,7 +27,8 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VoteTally {
     pub part: DecidingPart,
-    /// `minimum` and `tau_max` of each yes vote, including this shard's own.
+    /// The range of commit timestamps, `(minimum, tau_max)`, that each yes vote permits. Includes
+    /// this shard's own vote.
     pub votes: BTreeMap<ShardId, (Timestamp, Timestamp)>,
 }
 

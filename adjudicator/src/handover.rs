@@ -39,7 +39,7 @@ pub struct Handover {
     pub(crate) position: Position,
     pub(crate) floor: Timestamp,
     pub(crate) highest_used: Timestamp,
-    /// Oldest first, as are the outcomes.
+    /// The conflict history, oldest entry first. `outcomes` is also ordered oldest first.
     pub(crate) keys: Vec<KeyHistory>,
     pub(crate) tables: Vec<TableHistory>,
     pub(crate) outcomes: Vec<Finished>,
@@ -65,8 +65,8 @@ pub(crate) struct Transfer {
     pub(crate) has_adopted: bool,
     /// The handover from the leader that this adjudicator is about to succeed.
     pub(crate) offered: Option<Arc<Handover>>,
-    /// Set if this adjudicator, while not leading, answered a status query with *unknown*. The
-    /// caller then searches storage up to the next leader's floor, so that floor must cover all
-    /// earlier commits.
+    /// Set if this adjudicator answered a status query with *unknown* while it was not the leader.
+    /// The node that asked then searches storage for the commit up to the next leader's floor, so
+    /// that floor must be at or above all earlier commits.
     pub(crate) has_answered_unknown: bool,
 }

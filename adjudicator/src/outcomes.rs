@@ -34,7 +34,8 @@ pub enum Record {
     },
 }
 
-/// An outcome in a handover, with the floor that its eviction requires.
+/// An outcome in a handover. When the outcome is evicted, the adjudicator's floor must rise to
+/// `floor`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Finished {
     pub id: TransactionId,
@@ -49,7 +50,8 @@ const FINISHED_BYTES: usize = 40;
 #[derive(Clone, Debug)]
 pub struct Outcomes {
     records: HashMap<TransactionId, Record>,
-    /// Finished transactions, oldest first, each with the floor that its eviction requires.
+    /// Finished transactions, oldest first, each with the timestamp to which the floor must rise
+    /// when it is evicted.
     finished: VecDeque<(TransactionId, Timestamp)>,
     maximum: usize,
 }
@@ -81,8 +83,8 @@ impl Outcomes {
         self.records.remove(id);
     }
 
-    /// Records the outcome. If that evicts an older one, returns the floor that the eviction
-    /// requires.
+    /// Records the outcome. If an older outcome is evicted, returns the timestamp to which the
+    /// caller must raise its floor, so that the evicted transaction cannot run again.
     pub fn finish(
         &mut self,
         id: TransactionId,
@@ -110,8 +112,8 @@ impl Outcomes {
         Some(floor)
     }
 
-    /// Returns the most recent outcomes that fit into `bytes`, oldest first, and the floor that
-    /// covers the rest.
+    /// Returns the most recent outcomes that fit into `bytes`, oldest first. Also returns the floor
+    /// that the receiver needs in order to refuse the omitted transactions.
     pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         for &(id, floor) in self.finished.iter().rev() {

@@ -38,10 +38,10 @@ const RENEWAL: Duration = Duration::from_secs(1);
 const IDLE_RENEWALS: u32 = 4;
 /// How long a subscription lasts.
 const SUBSCRIPTION_MS: u64 = 3_000;
-/// The delay estimate covers this many of the last 16 pushes.
+/// The estimated push delay is a high quantile: this many of the last 16 pushes were faster.
 const DELAY_QUANTILE: usize = 14;
-/// A watermark less than this far ahead of the clock is about to expire. Renewing it takes about as
-/// long on a busy node.
+/// A watermark that is less than this far ahead of the clock is renewed, because the clock is about
+/// to pass it. On a busy node the renewal takes about this long.
 const EXPIRY_NANOS: u64 = 500_000;
 
 /// A one-way message between nodes. The variant order is part of the wire format.
@@ -85,7 +85,7 @@ pub struct ClosedTimestampPusher {
     reader_started: Notify,
     /// Signals the first delay measurement for a leader.
     measured: Notify,
-    /// The last watermark that was about to expire.
+    /// The last watermark for which a renewal was requested.
     expiring: AtomicU64,
     renewal: Notify,
     started: Instant,
@@ -137,8 +137,9 @@ impl ClosedTimestampPusher {
         self.cluster.known_floor()
     }
 
-    /// Takes the watermark that a reader found. If the clock is about to pass it, a node that leads
-    /// all journals closes the next timestamps now, so that later readers do not wait.
+    /// Called with the watermark that a reader has seen. If the clock is about to pass that
+    /// watermark and this node leads all journals, it closes further timestamps now, so that later
+    /// readers do not wait.
     pub fn renew_if_expiring(&self, watermark: Timestamp) {
         let now = self.clock.now().latest;
         if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)

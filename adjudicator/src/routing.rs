@@ -57,7 +57,8 @@ impl Peers for Inboxes {
             let is_local =
                 self.remote.as_ref().is_none_or(|all| all.leader(shard) == ShardLeader::Local);
             if let Some(inbox) = inbox.upgrade().filter(|_| is_local && shard != from) {
-                // If this request is dropped, the crossbar sends its own.
+                // If a full inbox drops this request, the crossbar later asks the shard to close
+                // the timestamp itself.
                 let _ = inbox.try_send(Request::CloseTimestamp {
                     at_least: tau,
                     reply: oneshot::channel().0,
@@ -147,8 +148,8 @@ impl Router {
     }
 
     /// Sends a transaction to the leader of its deciding shard. Retries while the shard has no
-    /// leader, or the node replies *not leader*. The votes have gone to the same wrong node, so
-    /// each retry sends the `prepares` to the other participants again.
+    /// leader, or the node replies *not leader*. The participants may have sent their votes to that
+    /// wrong node too, so each retry also resends `prepares` to them.
     pub async fn decide(
         &self,
         shard: ShardId,

@@ -23,11 +23,12 @@ use crate::push::ClosedTimestampPusher;
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse};
 
 const WIRE_VERSION: u8 = 1;
-/// Larger messages use the journal class.
+/// Messages up to this size use the transport's control class. Larger ones use its journal class.
 const SMALL_BYTES: usize = 64 << 10;
-/// Longer than the coordinator's first timeouts, so that it retries with the next leader meanwhile.
+/// The timeout of a commit RPC. It is longer than the coordinator's first timeouts, so the
+/// coordinator retries with the next leader while this RPC is still pending.
 const DECIDE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Short, because the crossbar retries.
+/// The timeout of a request to close a timestamp. It is short, because the crossbar retries.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 

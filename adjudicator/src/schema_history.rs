@@ -19,10 +19,11 @@ struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableHistory(TableId, Changes);
 
-/// How `mine` is affected by `other`, which has committed or been voted for since my `tau_start`.
+/// How a transaction's use of a table (`mine`) is affected by another transaction's use (`other`)
+/// that has committed or been voted for since the first transaction's snapshot.
 ///
-/// A schema change relates to a row write as a write relates to a read: it may commit, but only
-/// with a later timestamp.
+/// A schema change does not conflict with a concurrent row write, but must commit with a later
+/// timestamp, like a write after a read.
 pub fn relation(mine: SchemaUse, other: SchemaUse) -> Relation {
     use SchemaUse::{Definition, DefinitionAndRows, Rows};
     match (mine, other) {
@@ -54,7 +55,8 @@ impl SchemaHistory {
         self.tables.iter().map(|(table, changes)| TableHistory(*table, *changes)).collect()
     }
 
-    /// Replaces the contents. Returns the floor that covers the tables that did not fit.
+    /// Replaces the contents. Returns the time of the latest change among the tables that did not
+    /// fit, to which the caller must raise its floor.
     pub fn restore(&mut self, history: Vec<TableHistory>) -> Timestamp {
         self.clear();
         let mut floor = None;
@@ -74,7 +76,8 @@ impl SchemaHistory {
         rows || changes.definition > tau_start
     }
 
-    /// Records a commit. If that evicts a table, returns the floor that covers it.
+    /// Records a commit. If a table is evicted, returns the time of its last change, to which the
+    /// caller must raise its floor.
     pub fn record(&mut self, used: SchemaUse, tau_commit: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
         if self.tables.len() >= self.maximum && !self.tables.contains_key(&used.table()) {

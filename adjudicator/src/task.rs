@@ -40,8 +40,8 @@ const LEAD_RETRY: Duration = Duration::from_millis(100);
 const REJECTED_APPEND_PAUSE: Duration = Duration::from_millis(20);
 /// A wait for a timestamp rereads the clock this often, because the clock may step forward.
 const CLOCK_RECHECK: Duration = Duration::from_millis(250);
-/// A timestamp further ahead is not closed early, because commits on the other shards would then
-/// have to wait for it.
+/// `close_early` skips a commit timestamp that is more than this far ahead of the clock, because
+/// commits on the other shards would then have to wait until it has passed.
 const CLOSE_EARLY_NANOS: u64 = 2_000_000;
 /// The delay of an outcome under fault injection.
 const INJECTED_DELAY: Duration = Duration::from_millis(50);
@@ -105,7 +105,8 @@ pub(crate) enum Request {
 pub(crate) struct Published {
     /// The number of unresolved votes. Deliveries reach the shard only while this is not zero.
     pub open_votes: AtomicUsize,
-    /// The highest closed timestamp so far. It holds forever, so it answers every request up to it.
+    /// The highest closed timestamp so far. A closed timestamp stays valid forever, so requests at
+    /// or below it are answered from here.
     pub closed: Mutex<Option<ClosedTimestamp>>,
     /// See [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
@@ -388,9 +389,10 @@ impl ShardTask {
         }
     }
 
-    /// A commit becomes visible when all journals have closed its timestamp. For a lone commit, the
-    /// other shards of this node do that during the append, so that the crossbar finds their
-    /// answers ready. Under load, each of the crossbar's own requests serves many commits.
+    /// If `entry` is a single commit and no other append is in flight, asks the other shards that
+    /// this node leads to close its timestamp during the append. A commit becomes visible only when
+    /// all journals have closed its timestamp, so this saves the crossbar a wait. Under load it is
+    /// unnecessary, because each request from the crossbar serves many commits.
     fn close_early(&self, entry: &JournalEntry) {
         if let JournalEntry::Transactions(all) = entry
             && let [only] = &all[..]

@@ -44,7 +44,7 @@ pub struct Quantile {
 }
 
 impl Quantile {
-    /// The estimate is the value that `below` of 16 samples are below.
+    /// Creates an estimator of the `below`/16 quantile. For example, 8 gives the median.
     pub fn new(below: usize) -> Quantile {
         Quantile { samples: VecDeque::with_capacity(SAMPLES), below }
     }
@@ -56,9 +56,10 @@ impl Quantile {
         self.samples.push_back(sample);
     }
 
-    /// The append latency to use as the timestamp lead: the estimate if all appends are slow, and
-    /// otherwise less than the quickest. Fast commits then never wait for a timer, whose
-    /// granularity would dominate their latency, and CPU contention is not mistaken for distance.
+    /// The append latency to use as the timestamp lead. If all recent appends were slow, this is
+    /// the quantile estimate; otherwise it is three quarters of the fastest sample. Fast commits
+    /// then never wait for a timer, whose granularity would dominate their latency, and CPU
+    /// contention is not mistaken for network distance.
     pub fn append_latency(&self) -> Option<u64> {
         match self.samples.iter().copied().min()? {
             SLOW_NANOS.. => self.estimate(),
@@ -117,7 +118,7 @@ impl Readers {
         self.by_node.keys().copied().collect()
     }
 
-    /// The longest delay; `None` if all readers are nearby.
+    /// The longest push delay that a subscriber has reported; `None` if all readers are nearby.
     pub fn longest_delay(&self) -> Option<u64> {
         let known = self.by_node.values().filter_map(|subscriber| subscriber.delay);
         known.max().filter(|delay| *delay >= NEAR_NANOS)

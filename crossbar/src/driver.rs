@@ -59,14 +59,15 @@ pub struct Driver {
     adjudicators: Arc<dyn TimestampCloser>,
     subscribers: Vec<Arc<dyn DeliverySink>>,
     close_requests: BTreeMap<JournalId, BoxFuture<CloseResult>>,
-    /// A delivery that not all subscribers have applied, with the number that have.
+    /// A delivery that some subscribers have yet to apply, and the number of subscribers that have
+    /// applied it.
     undelivered: Option<(Delivery, usize)>,
     backoff: Option<Duration>,
     /// Journals whose close request failed. They are asked again only after the backoff. The
     /// failure itself wakes the driver, so it would spin otherwise.
     backing_off: BTreeSet<JournalId>,
-    /// The highest timestamp that the adjudicators will close now. A later one is requested again
-    /// after the backoff.
+    /// Set when an adjudicator has rejected a timestamp as too far ahead: the highest timestamp
+    /// that it would close. Later timestamps are requested again after the backoff.
     cap: Option<Timestamp>,
     /// The batching delay has run out without a reader.
     has_delayed: bool,
@@ -236,7 +237,8 @@ impl Driver {
     fn advance(&mut self) -> Result<bool, String> {
         let wanted = self.take_inbox().map_err(|error| error.to_string())?;
         let mut progress = self.poll_close_requests().map_err(|error| error.to_string())?;
-        // While all journals are busy, their entries advance the watermark without closed timestamps.
+        // After a batching delay, first try to release without closed timestamps. If all journals
+        // are busy, their entries alone advance the watermark.
         if std::mem::take(&mut self.has_delayed) && self.undelivered.is_none() {
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }

@@ -245,8 +245,8 @@ impl Merge {
         if closed.after <= queue.delivered {
             queue.complete = queue.complete.max(closed.up_to);
         } else if queue.closed.back().is_some_and(|last| last.after >= closed.after) {
-            // It arrived out of order. Keep it, because it may still be the highest for its
-            // position.
+            // This closed timestamp arrived out of order. Insert it in position order, because it
+            // may still be the highest for its position.
             let place = queue.closed.partition_point(|other| other.after <= closed.after);
             queue.closed.insert(place, closed);
         } else {
@@ -259,9 +259,10 @@ impl Merge {
         Ok(())
     }
 
-    /// Adds a closed timestamp that an adjudicator pushed. A journal that is complete up to
-    /// `in_flight_up_to` has delivered those commits, because no other closed timestamp covers them
-    /// before they are durable.
+    /// Adds a closed timestamp that an adjudicator pushed while some commits below it may still
+    /// have been in flight. It takes effect once the journal is complete up to `in_flight_up_to`.
+    /// Those commits have then been delivered, because no other closed timestamp covers them before
+    /// they are durable.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

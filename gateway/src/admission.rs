@@ -17,7 +17,8 @@ use crate::error::fatal;
 #[derive(Default)]
 struct Counts {
     unauthenticated: usize,
-    /// Entries are removed at zero, so there are never more than `maximum_unauthenticated`.
+    /// The number of unauthenticated connections per client address. An entry is removed when its
+    /// count reaches zero, so there are at most `maximum_unauthenticated` entries.
     by_address: HashMap<IpAddr, usize>,
     sessions: usize,
     by_role: HashMap<Oid, usize>,

@@ -57,8 +57,8 @@ const TERMINATE_GRACE: Duration = Duration::from_secs(5);
 /// unread input would reset the connection, and the client could lose the error.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
-/// After this many consecutive immediate returns of a session, the gateway pauses before each new
-/// attempt.
+/// If query processors hand a session straight back this many times in a row, the gateway pauses
+/// before each further attempt.
 const QUICK_RETURNS: u32 = 8;
 const RETURN_PAUSE: Duration = Duration::from_millis(10);
 
@@ -585,7 +585,7 @@ fn register(shared: &Shared, slot: SessionSlot, minor: u16) -> Result<Registered
     rand::rngs::OsRng
         .try_fill_bytes(&mut key)
         .map_err(|_| fatal(sqlstate::INTERNAL_ERROR, "could not generate random cancel key"))?;
-    // There are more attempts than sessions, so one of these ids is free.
+    // The loop tries more process ids than there can be sessions, so it finds a free one.
     for _ in 0..=shared.config.maximum_connections.saturating_mul(2) {
         let (ids, next) =
             (&shared.config.process_ids, shared.next_process_id.fetch_add(1, Ordering::Relaxed));

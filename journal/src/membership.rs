@@ -96,7 +96,8 @@ pub struct GroupStatus {
     pub is_joint: bool,
 }
 
-/// The share of a journal's voters that survives the loss of some nodes.
+/// Whether more than half, exactly half or less than half of a journal's voters survive the loss of
+/// some nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remainder {
     Majority,
@@ -215,7 +216,8 @@ impl Node {
         }
     }
 
-    /// The lost voters if they are exactly half; `None` if a majority survives.
+    /// Returns the lost voters if they are exactly half of the voters, and `None` if a majority
+    /// survives. Fails if more than half are lost.
     fn lost_half(
         &self,
         journal: JournalId,
@@ -245,7 +247,8 @@ impl Node {
         Ok(None)
     }
 
-    /// The voters that are not declared lost; `None` if no current voter is.
+    /// The current voters that have not been declared lost; `None` if no current voter has been
+    /// declared lost.
     pub fn survivors(&self, journal: JournalId) -> Option<BTreeSet<u64>> {
         let group = self.group(journal).ok()?;
         let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();

@@ -65,7 +65,8 @@ pub struct JournalConfig {
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].
     pub has_remote_readers: Option<watch::Receiver<bool>>,
-    /// The other nodes that have readers. The rest learn of commits a little later, with fewer messages. `None` means all.
+    /// The peers that have readers. Other peers get commit index updates with a later append, which
+    /// saves messages. `None` means that every peer has readers.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub simulated_latency: Option<DiskLatency>,
@@ -365,8 +366,8 @@ fn raft_config(config: &JournalConfig) -> Config {
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
-        // A leader that can send but not receive stops sending for long enough that another is
-        // elected.
+        // A leader that hears from no quorum stops sending for this long. If it can send but not
+        // receive, the pause lets the followers elect another leader.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
         // A restarted leader must begin a new term, because the state at the start of its old term
         // is not persisted.

@@ -17,7 +17,8 @@ const READ_BYTES: u64 = 256 << 10;
 /// Maps positions to Raft log indexes. They differ by the number of Raft's own entries so far.
 #[derive(Default)]
 pub(crate) struct PositionIndex {
-    /// From each position on, index minus position. Ascending.
+    /// Pairs of a position and the difference `index - position` that applies from that position
+    /// on, sorted by position.
     offsets: VecDeque<(Position, u64)>,
     last_index: u64,
 }

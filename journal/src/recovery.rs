@@ -137,7 +137,7 @@ fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
 fn durably(request: impl FnOnce(Completion)) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     request(Box::new(move |result| {
-        // The receiver waits below.
+        // The send cannot fail, because the `recv` below waits for it.
         let _ = sender.send(result);
     }));
     Ok(receiver.recv().unwrap_or(Err(LogFailure::Closed))?)

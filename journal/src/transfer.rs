@@ -16,7 +16,8 @@ use crate::node::{Node, RaftGroup};
 /// A transfer has failed if no other node is the leader after this time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Dropped when another node leads or the transfer has failed.
+/// Held for the duration of a leader transfer. It is dropped when another node has become the
+/// leader or the transfer has failed.
 pub type TransferGuard = Box<dyn Send>;
 
 /// A role whose state follows a journal's leadership.

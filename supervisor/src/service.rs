@@ -261,7 +261,8 @@ impl Route for Supervisor {
     fn crashed(&self, processor: &Arc<dyn QueryProcessor>) {
         metrics::counter!("quorate_query_processor_crashes_total").increment(1);
         if let Some(id) = self.id_of(processor) {
-            // When the inbox is full, the next panic will report it again.
+            // If the inbox is full, this report is dropped, and the processor's next panic reports
+            // the crash again.
             let _ = self.requests.try_send(Message::Input(Input::Crashed(id)));
         }
     }

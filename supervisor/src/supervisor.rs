@@ -41,14 +41,15 @@ pub enum Output {
 #[derive(Clone, Copy, Debug)]
 struct Serving {
     id: ProcessorId,
-    /// When it reaches its maximum age.
+    /// The time at which the query processor reaches its maximum age.
     expires: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Draining {
     id: ProcessorId,
-    /// When it is terminated or, if it already was, retired.
+    /// The time at which the query processor is terminated. If `terminated` is already set, the
+    /// time at which it is retired.
     limit: Duration,
     terminated: bool,
 }

@@ -106,8 +106,9 @@ impl Adjudicator {
         }
     }
 
-    /// Closes the highest timestamp that delays no commit, without waiting for appends. The result
-    /// names the last commit in flight below it, and the receiver waits for that commit.
+    /// Closes the highest timestamp that delays no new commit, without waiting for the appends in
+    /// flight. The output includes the last commit in flight up to that timestamp, and the
+    /// receiving node waits for that commit before it relies on the closed timestamp.
     pub(super) fn close_for_push(
         &mut self,
         now: ClockReading,
@@ -126,7 +127,8 @@ impl Adjudicator {
             true => Timestamp::ZERO,
             false => self.last_not_durable(up_to),
         };
-        // Needed because a later lead may be shorter, or a later clock reading earlier.
+        // Keep future commits above the closed timestamp, even if the timestamp lead shrinks or the
+        // clock reading moves back.
         if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
             self.highest_used = self.highest_used.max(up_to);
         }

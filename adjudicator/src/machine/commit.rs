@@ -238,9 +238,9 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let id = query.id;
-        // *Unavailable*, *too old* and *disk full* prove an abort only while this adjudicator has
-        // abort authority. If they date from an earlier term, another leader may since have
-        // committed another copy of the request.
+        // A recorded refusal of *unavailable*, *too old* or *disk full* proves an abort only if no
+        // other leader can commit the transaction. If the refusal is from an earlier term, another
+        // leader may since have committed a resent copy of the request.
         let has_abort_authority = query.tau_start.is_some_and(|tau| self.has_abort_authority(tau));
         let status = match self.outcomes.get(&id) {
             Some(Record::Committed { tau_commit }) => {
@@ -261,8 +261,8 @@ impl Adjudicator {
                 _ => ShardStatus::InProgress,
             },
             Some(Record::Appending { .. }) => ShardStatus::InProgress,
-            // Had the append survived, its `tau_commit` would be at or below the floor. But it is
-            // above `tau_start`, which is at or above the floor.
+            // The append was lost. If it had survived, its `tau_commit` would be at or below the
+            // floor, but here `floor <= tau_start < tau_commit`.
             Some(Record::Unknown { .. }) if has_abort_authority => ShardStatus::NotCommitted,
             Some(Record::Unknown { .. }) => ShardStatus::Unknown,
             Some(Record::OtherShardDecides { deciding_shard }) => {

@@ -44,7 +44,8 @@ use crate::schema_history::SchemaHistory;
 struct PendingCommit {
     id: TransactionId,
     tau_commit: Timestamp,
-    /// The floor that evicting the outcome requires, should the append be refused.
+    /// If the journal refuses the append, the refusal is recorded with this timestamp. The floor
+    /// must rise to it when that record is evicted.
     floor_if_refused: Timestamp,
 }
 
@@ -127,7 +128,8 @@ pub struct Adjudicator {
     close_requests: Vec<(u64, Timestamp)>,
     /// The current timestamp lead: how far commit timestamps run ahead of the clock.
     lead_nanos: u64,
-    /// With `delivered_up_to`, the interval that the crossbar's deliveries cover without a gap.
+    /// The crossbar has reported all commits above this timestamp and up to `delivered_up_to`,
+    /// without a gap.
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,

@@ -243,8 +243,8 @@ impl Adjudicator {
                 self.decide_if_complete(now, vote.id, outputs);
             }
             VoteAnswer::No(refusal) => {
-                // The abort is recorded here, so the coordinator must not treat it as a
-                // wrong address and resend the request.
+                // This shard records the abort, so resending the request cannot succeed. Replace
+                // *not leader*, which the coordinator would retry, with another refusal.
                 let refusal = if refusal == Refusal::NOT_LEADER {
                     Refusal::Unavailable { reason: Unavailability::LeadershipLost }
                 } else {
@@ -331,8 +331,9 @@ impl Adjudicator {
         self.retry_waiters(now, WaitFor::Fence(id), outputs);
     }
 
-    /// On stepping down, aborts the transactions that this shard decides. The successor's floor
-    /// replaces the fences of the others.
+    /// Called on stepping down. Aborts the prepared transactions for which this is the deciding
+    /// shard. The fences of all other prepared transactions are dropped, because the next leader's
+    /// floor gives the same protection.
     pub(super) fn abort_prepared(&mut self, refusal: &Refusal, outputs: &mut Vec<Output>) {
         for prepared in self.fences.clear() {
             match prepared.tally {
@@ -434,7 +435,8 @@ impl Adjudicator {
                 self.highest_used = self.highest_used.max(tau_max);
                 self.retry_waiters(now, WaitFor::Fence(id), outputs);
             } else {
-                // Neither a decision nor a delivery has arrived, so the assumption becomes final.
+                // The outcome has arrived neither from the deciding shard nor from the crossbar, so
+                // record the keys as written at `tau_max` for good.
                 self.resolve_vote(now, id, Verdict::Committed { tau_commit: tau_max }, outputs);
             }
         }

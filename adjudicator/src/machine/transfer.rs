@@ -22,8 +22,9 @@ impl Adjudicator {
         self.transfer.has_adopted
     }
 
-    /// Whether this adjudicator leads and no successor can have a lower floor. After a failed
-    /// transfer, a successor can until an append has invalidated the handover.
+    /// Whether this adjudicator is the leader and no successor can start with a lower floor. After
+    /// a failed transfer this is false until the next append, because until then a successor could
+    /// still adopt the handover and its older floor.
     pub fn is_established(&self) -> bool {
         self.leading && !self.is_revoking()
     }
@@ -98,8 +99,8 @@ impl Adjudicator {
         self.floor =
             self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
         self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
-        // Drop this node's outcomes from earlier terms. They were valid only together with the
-        // higher floor of a failover.
+        // Drop this node's outcomes from earlier terms. They are safe to use only with the floor of
+        // an unplanned failover, which is higher than the floor adopted here.
         self.outcomes = Outcomes::new(self.config.max_outcomes);
         for Finished { id, record, floor } in outcomes {
             self.record_outcome(id, record, floor);
@@ -109,8 +110,8 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed transfer, invalidates the handover with an immediate append. Status queries
-    /// would otherwise wait until other work appends.
+    /// After a failed transfer, appends a ceiling at once, which invalidates the handover that was
+    /// sent. Otherwise status queries would have to wait for some other request to cause an append.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

@@ -114,8 +114,8 @@ impl Adjudicator {
         let older = (footprint.tau_start, footprint.id) < (holder.tau_start, holder.id);
         match (holder.phase, blocker.relation) {
             (_, Relation::Free) => Validation::Pass,
-            // The key counts as written at `tau_max`, and every new timestamp is already above
-            // that.
+            // The fenced key counts as written at `tau_max`, and every new commit timestamp is
+            // already above `tau_max`.
             (Phase::Assumed, Relation::Later) => Validation::Pass,
             (Phase::Held, _) if older => Validation::Wait(holder.id),
             // A single-shard transaction holds no fences while it waits, so it cannot deadlock.

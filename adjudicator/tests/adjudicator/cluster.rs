@@ -409,8 +409,8 @@ async fn in_doubt_commit_is_resolved_from_storage() {
     assert!(fixture.clock.now().earliest > tau_commit);
 }
 
-/// A remote node, reached by function calls. Each leader lookup consumes one element of `leaders`,
-/// except the last.
+/// A fake remote node, reached by function calls. Each leader lookup returns and removes the next
+/// element of `leaders`; the last element is returned forever.
 struct OtherNode {
     cluster: Cluster,
     leaders: Mutex<Vec<ShardLeader>>,

@@ -166,7 +166,8 @@ fn run(plans: &[Plan], max_keys: usize) -> Result<(), TestCaseError> {
         adjudicator.step(reading(now), commit, &mut outputs);
         adjudicator.step(reading(now), Input::Flush, &mut outputs);
         let mut outcome = None;
-        // A refusal may first need a ceiling, and a commit needs an entry: at most two rounds.
+        // Complete the appends until there is an outcome. That takes at most two appends: one to
+        // raise the ceiling, and one for the commit.
         for _ in 0..3 {
             for output in std::mem::take(&mut outputs) {
                 match output {

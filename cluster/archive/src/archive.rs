@@ -17,23 +17,25 @@ use crate::nearest;
 use crate::store::{Location, Store};
 use crate::time::{Target, check_name};
 
-/// How long status shows a repair: a day.
+/// How long status output mentions a repair after it was made: one day.
 const REPAIR_NOTICE_NANOS: u64 = 86_400 * 1_000_000_000;
 
-/// Displays as its URL.
+/// An open archive. `Display` prints its URL.
 pub struct Archive {
     objects: Arc<Objects>,
     /// This lock is held during I/O.
     log: Mutex<ManifestLog>,
-    /// The log's manifest, for readers that must not wait for the store.
+    /// A copy of the manifest in `log`, for callers that must not wait for the object store.
     manifest: Mutex<Arc<Manifest>>,
     epoch_at_open: u64,
-    /// The last damage that this process has repaired, and the archive's end at the time.
+    /// The last damage that this process has repaired, and the archive's end timestamp at the time
+    /// of the repair.
     repair: Mutex<Option<(Error, Timestamp)>>,
 }
 
 impl Archive {
-    /// Opens an existing archive. With an `owner`, it must be that cluster's.
+    /// Opens an existing archive. If `owner` is given, fails unless the archive belongs to that
+    /// cluster.
     pub fn open(store: Arc<dyn Store>, key: Option<Key>, owner: Option<Uuid>) -> Result<Archive> {
         let objects = match Objects::open(store.clone(), key, owner) {
             Err(Error::Missing(_)) if !ManifestLog::exists(&*store)? => {
@@ -95,7 +97,8 @@ impl Archive {
         (self.end().nanos_since(at) < REPAIR_NOTICE_NANOS).then_some(damage)
     }
 
-    /// Like [`Manifest::resolve`], but logs damage, and refuses a target beyond it with the nearest restorable time.
+    /// Like [`Manifest::resolve`], but logs any damage to the manifest. If damage makes the target
+    /// unrestorable, the error names the nearest restorable time.
     pub fn resolve(&self, target: &Target) -> Result<Timestamp> {
         let manifest = self.manifest();
         if let Some(damage) = manifest.describe_damage() {
@@ -108,16 +111,17 @@ impl Archive {
         manifest.resolve(target).map_err(|error| nearest::explain(self, at, error))
     }
 
-    /// Whether the last archiver has written files that no edit names. Such files are the only
-    /// evidence that the last edits were deleted.
+    /// Whether the store has layer files of the latest epoch that the manifest does not list. If
+    /// the last manifest edits were deleted, such files are the only evidence of the loss.
     pub fn has_files_beyond_end(&self) -> Result<bool> {
         let (manifest, files) = (self.manifest(), self.objects.store().list(layer::FOLDER)?);
         let mut ids = files.iter().filter_map(|(name, _)| LayerId::of_file(name));
         Ok(ids.any(|id| id.epoch >= manifest.epoch() && !manifest.layers().contains_key(&id)))
     }
 
-    /// Writes an empty edit, whose copy of the last edit lets the archive's end survive the loss of
-    /// either. The next regular edit has the same effect.
+    /// Writes an empty manifest edit. Every edit contains a copy of its predecessor, so afterwards
+    /// the archive's last change survives the loss of either edit. The next regular edit has the
+    /// same effect.
     pub fn protect_end(&self) -> Result<()> {
         self.with_log(ManifestLog::repeat_last_edit)
     }
@@ -133,11 +137,12 @@ impl Archive {
         self.with_log(ManifestLog::refresh).map(|()| self.manifest())
     }
 
-    /// Commits an edit, then deletes the layers that it has freed.
+    /// Commits a manifest edit, then deletes the layers that are no longer referenced.
     pub(crate) fn commit(&self, edit: &Edit) -> Result<()> {
         let freed = self.with_log(|log| log.commit(edit))?;
         let names: Vec<String> = freed.iter().flat_map(|layer| layer.file_names()).collect();
-        // Copy the edit first: if it were lost, the manifest would still refer to the files.
+        // Store a second copy of the edit before deleting the files. If the only copy were lost,
+        // the manifest would refer to deleted files.
         if !names.is_empty()
             && let Err(error) = self.protect_end().and_then(|()| self.objects.store().delete(names))
         {

@@ -26,18 +26,20 @@ use crate::manifest::{ClusterShape, Edit, Update};
 use crate::source::{Source, is_archived};
 use crate::stream::CommitStream;
 
-/// The action to take if this node's journals no longer reach back to the archive's tip.
+/// What the archiver does if this node's journals were trimmed past the position at which the
+/// archive ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGap {
     /// Fail with [`Error::Trimmed`]: another node may still have the entries.
     Refuse,
-    /// Begin a new span, which gets a new snapshot.
+    /// Leave a gap in the archive, and continue after it with a new snapshot.
     Skip,
 }
 
 struct Shipping {
     stream: CommitStream,
-    /// The archive's tip. The stream may be ahead of it, but only by a time without commits.
+    /// The timestamp up to which the archive is written. `stream` may be further ahead, but only if
+    /// there were no commits in between.
     stored: Timestamp,
 }
 
@@ -49,9 +51,10 @@ pub struct Archiver {
     writer: Uuid,
     /// Locked while a log layer is in flight.
     stream: Mutex<Option<Shipping>>,
-    /// There are no unarchived commits up to here.
+    /// Every commit up to this timestamp is archived.
     checked_until: Mutex<Timestamp>,
-    /// The tip at the last sweep. Locked while a job runs.
+    /// The archive's end timestamp when orphaned files were last deleted. Locked while a
+    /// maintenance job runs.
     swept_at: Mutex<Option<Timestamp>>,
     /// The last job failed.
     has_failed: AtomicBool,
@@ -107,7 +110,8 @@ impl Archiver {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// This archiver's epoch, unless it knows that it was replaced.
+    /// This archiver's epoch. Fails if the archiver was stopped, or knows that another has replaced
+    /// it.
     pub fn epoch(&self) -> Result<u64> {
         let manifest = self.archive.manifest();
         manifest.check_writer(self.writer)?;
@@ -126,18 +130,20 @@ impl Archiver {
         Ok(LayerWriter::new(self.archive.objects(), &self.tuning, self.epoch()?, kind, range))
     }
 
-    /// Records changes of the cluster's shape and clock offset. Must precede the commits that
-    /// depend on them, and the first snapshot.
+    /// Records changes of the cluster's configuration and clock offset in the manifest. Must be
+    /// called before the first snapshot, and before archiving any commit that depends on the
+    /// change.
     pub fn describe(&self, mut shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
         let manifest = self.archive.manifest();
-        // Only the node that was restored knows the parent.
+        // Keep the recorded parent: only the node that ran the restore knows it.
         shape.parent = shape.parent.or(manifest.shape().parent);
         if *manifest.shape() != shape && manifest.shape().version <= shape.version {
             self.update(Update::Describe(shape))?;
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
-            // The offset applies from the tip on.
+            // The new offset applies after the archive's end, so first extend the archive over any
+            // idle time that had the old offset.
             self.store_idle_time()?;
             self.update(Update::SetClockOffset { nanos })?;
         }
@@ -156,7 +162,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Nothing was committed between the archive's tip and this timestamp, if it is later. Does not block.
+    /// The timestamp up to which every commit is known to be archived. It is later than the
+    /// archive's end if nothing was committed in between. Does not block.
     pub fn checked_until(&self) -> Timestamp {
         *self.checked_until.lock()
     }
@@ -167,7 +174,7 @@ impl Archiver {
         self.ship_after(Duration::ZERO)
     }
 
-    /// Like [`Archiver::ship`], but a time without commits is archived only after the
+    /// Like [`Archiver::ship`], but if there are no new commits, extends the archive only once per
     /// [`Archive::idle_interval`].
     pub fn ship_if_due(&self) -> Result<bool> {
         self.ship_after(self.archive.idle_interval().unwrap_or_default())

@@ -83,7 +83,8 @@ impl Change {
         }
     }
 
-    /// The resulting row, provided that this change covers the key's whole history.
+    /// The row that results from this change, or `None` if there is no row. The change must cover
+    /// the key's whole history.
     pub fn row(&self) -> Result<Option<&[u8]>> {
         match &self.0[..] {
             [PUT, row @ ..] => Ok(Some(row)),

@@ -29,8 +29,8 @@ pub fn open_clone(
     open_clone_at(archive, pin.at, local)
 }
 
-/// Like [`open_clone`], at any restorable time. Without a pin, reads fail once their layers are
-/// compacted away.
+/// Like [`open_clone`], but for any restorable timestamp. If `at` is not pinned, reads fail once
+/// compaction has deleted the layers that they need.
 pub fn open_clone_at(
     archive: &Archive,
     at: Timestamp,
@@ -42,7 +42,8 @@ pub fn open_clone_at(
     Ok(Arc::new(OverlayEngine::new(local, Arc::new(image))))
 }
 
-/// Runs a read whose cached blocks are not charged to the calling statement.
+/// Runs a read of the archive without charging its memory to the calling statement, because the
+/// blocks that it loads stay in a shared cache.
 fn read<T>(work: impl FnOnce() -> Result<T>) -> std::result::Result<T, EngineError> {
     limits::uncharged(work).map_err(|error| {
         let message = format!("could not read the base of this clone: {error}");
@@ -60,7 +61,8 @@ impl Base for Image {
     }
 
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
-        // The caller frees the row, so its copy must be charged.
+        // The calling statement frees the row, so return a copy that is charged to the statement's
+        // memory budget.
         let row = read(|| self.row(key))?;
         let charged = row.as_deref().map(Bytes::copy_from_slice);
         limits::uncharged(|| drop(row));
@@ -73,7 +75,7 @@ impl Base for Image {
     }
 }
 
-/// `None` only while it is dropped.
+/// A scan of the clone's base image. The `Option` is `None` only during `drop`.
 struct BaseRows(Option<std::result::Result<Rows, EngineError>>);
 
 impl PairStream for BaseRows {

@@ -11,22 +11,25 @@ use protocol::Timestamp;
 use crate::layer::{Layer, LayerKind};
 use crate::manifest::Manifest;
 
-/// The window may exceed the retention by this much, which saves an edit per second.
+/// Old data expires in steps of at least this size, so up to this much more than the retention
+/// period is kept. Expiring continuously would cost a manifest edit every second.
 const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// A snapshot can be read from storage at a timestamp up to this far behind the tip.
+/// A snapshot is read from the cluster's storage only at a timestamp that is less than this far
+/// behind the archive's end.
 const RECENT_NANOS: u64 = 60 * 1_000_000_000;
 const MAX_MERGE_INPUTS: usize = 64;
 
-/// Sizes, before compression. Simulations shrink them.
+/// The sizes that govern layer files and compaction, measured before compression. Simulations use
+/// smaller values.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     pub block_bytes: usize,
     pub file_bytes: usize,
     /// Memory for the commits of one new log layer.
     pub batch_bytes: usize,
-    /// Log layers of one level that are merged into one of the next.
+    /// The number of log layers of one level that are merged into one layer of the next level.
     pub fan_in: usize,
-    /// A smaller log does not trigger a snapshot.
+    /// The log must reach at least this size before its size triggers a new snapshot.
     pub min_log_bytes: u64,
 }
 
@@ -77,7 +80,8 @@ pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Opti
         return [start, tip].into_iter().find(is_usable).map(Job::Capture);
     };
     let log_bytes: u64 = manifest.log_from(snapshot.to).map(|layer| layer.raw_bytes).sum();
-    // The second condition lets deleted rows leave the archive of a quiet database.
+    // Also take a snapshot if the last one is older than the retention period. Otherwise deleted
+    // rows would never leave the archive of a database with few writes.
     if log_bytes >= snapshot.raw_bytes.max(tuning.min_log_bytes)
         || log_bytes > 0 && snapshot.to < cutoff
     {
@@ -88,7 +92,8 @@ pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Opti
         .map(Job::Merge)
 }
 
-/// A full tier among the log layers after `after`, which no snapshot may follow.
+/// Finds at least `fan_in` consecutive log layers of the same level to merge, among those after the
+/// timestamp `after`. The caller must ensure that there is no snapshot later than `after`.
 pub fn next_merge(
     manifest: &Manifest,
     tuning: &Tuning,
@@ -102,8 +107,8 @@ pub fn next_merge(
     Some(tier[..tier.len().min(MAX_MERGE_INPUTS)].to_vec())
 }
 
-/// A run of small layers before the last snapshot. Their tiers will never fill, so they are merged
-/// as they are.
+/// Finds consecutive small log layers between the last two snapshots. No more layers will be added
+/// there, so they are merged without waiting for `fan_in` layers of one level.
 fn leftovers(manifest: &Manifest, tuning: &Tuning) -> Option<Vec<Arc<Layer>>> {
     let mut snapshots = manifest.snapshots().rev();
     let (end, start) = (snapshots.next()?.to, snapshots.next()?.to);

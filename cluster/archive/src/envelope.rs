@@ -22,11 +22,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::error::{Error, Result};
 use crate::store::Store;
 
-/// The only object that is plain text.
+/// The name of the archive's header object, which is stored as plain text.
 pub const HEADER: &str = "archive.json";
-/// A second copy of the header, without which no frame can be read.
+/// The name of a second copy of the header. The copy exists because no frame can be read without
+/// the header.
 pub const HEADER_COPY: &str = "archive-copy.json";
-/// The format of the header, and of every frame that needs no later one.
+/// The format version of the header, and of every frame that uses no feature of a later version.
 pub const FIRST_FORMAT: u8 = 1;
 /// The format of edits and checkpoints whose stream positions may have journal heads.
 pub const FORMAT_WITH_HEADS: u8 = 2;
@@ -37,7 +38,8 @@ const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 pub struct Key(Prk);
 
 impl Key {
-    /// Trailing white space is ignored, unless the secret needs it to be long enough.
+    /// Derives a key from `secret`; `None` if its length is outside `KEY_BYTES`. Trailing white
+    /// space is ignored, except for as much as is needed to reach the minimum length.
     pub fn new(secret: &[u8]) -> Option<Key> {
         let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
         let salt = Salt::new(HKDF_SHA256, b"quorate archive");
@@ -186,8 +188,8 @@ impl Objects {
         }
     }
 
-    /// Rewrites the header or its copy, provided that the other one is intact. Returns the repaired
-    /// damage.
+    /// Rewrites the header or its copy if one is damaged or missing and the other is intact.
+    /// Returns the error that describes what was repaired.
     pub fn repair_header(&self, keeps_copy: bool) -> Result<Option<Error>> {
         let mut repaired = None;
         for name in [HEADER].into_iter().chain(keeps_copy.then_some(HEADER_COPY)) {
@@ -203,7 +205,8 @@ impl Objects {
             }
             let text = serde_json::to_vec_pretty(&self.header).expect("plain data");
             self.store.create(name, text.into())?;
-            // This is also how the copy is first written.
+            // A missing copy is not reported as damage, because this is also how the copy is first
+            // created.
             if name == HEADER || !is_missing {
                 repaired = Some(error);
             }
@@ -285,14 +288,15 @@ impl Objects {
         lz4_flex::decompress_size_prepended(body).map_err(|error| Error::damaged(name, error))
     }
 
-    /// Creates an object of one frame; `false` if the name is taken.
+    /// Stores `value` as an object that consists of one frame. Returns `false` if the name is
+    /// taken.
     pub fn create(&self, name: &str, format: u8, value: &impl Serialize) -> Result<bool> {
         let mut object = Vec::new();
         self.seal_as(format, name, &postcard::to_stdvec(value).expect("plain data"), &mut object);
         self.store.create(name, object.into())
     }
 
-    /// The contents of an object of one frame.
+    /// Reads an object that consists of one frame, and returns the frame's contents.
     pub fn read(&self, name: &str) -> Result<Vec<u8>> {
         self.unseal(name, 0, &self.store.read(name, None)?)
     }

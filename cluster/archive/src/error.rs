@@ -7,7 +7,7 @@ use crate::time::WallTime;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Messages never contain credentials or keys.
+/// An archive error. Its message never contains credentials or keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The operator must correct a URL, key, name or time.

@@ -19,11 +19,12 @@ const FOLDER: &str = "clock";
 /// The confirmed time runs at most this many times as fast as the monotonic clock. A cluster that
 /// is up for a quarter of the time still keeps up.
 const MAX_SPEED: u64 = 4;
-/// The most that one interval between two readings counts, because the monotonic clock of a virtual
-/// machine can jump too.
+/// The monotonic clock counts as having advanced by at most this much between two readings, because
+/// in a virtual machine it can jump too.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// On a store that charges for requests, the time is stored and data expires in steps of this size.
+/// On a store that charges for requests, the confirmed time is stored, and data expires, in steps
+/// of this size.
 const METERED_STEP_NANOS: u64 = 3_600 * 1_000_000_000;
 
 fn nanos(duration: Duration) -> u64 {
@@ -39,7 +40,8 @@ pub struct ExpiryClock {
 }
 
 impl ExpiryClock {
-    /// The timestamp before which data may expire, when a monotonic clock shows `monotonic`.
+    /// Advances the confirmed time, and returns the timestamp before which data may expire.
+    /// `monotonic` is the current reading of a monotonic clock.
     pub fn cutoff(
         &mut self,
         archive: &Archive,
@@ -75,15 +77,16 @@ impl ExpiryClock {
     }
 }
 
-/// The confirmed time to assume if none is stored: one at which no further data expires.
+/// The confirmed time to start from if the archive stores none. It is chosen so that no more data
+/// expires than already has.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };
     manifest.wall_time(first).nanos().saturating_add(waited)
 }
 
-/// The stored times with their objects. The time is in the object's name, so damaged contents
-/// cannot change it.
+/// The name and time of each object that stores a confirmed time. The time is parsed from the
+/// object's name, so damaged contents cannot change it.
 fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
     let parse = |(name, _): (String, u64)| {
         let time = name.split_once('/')?.1.get(..20)?.parse().ok()?;

@@ -26,21 +26,25 @@ use crate::stream::{JournalHeads, JournalReader, StreamPosition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The stream from the position has exactly the commits that the consumer lacks.
+    /// The position is on this node's history: streaming from it yields exactly the commits that
+    /// the consumer lacks.
     Continues,
-    /// This node has not reached the position. It lags, or has made no commit since it was rolled back.
+    /// This node has not reached the position. Either it lags, or it was rolled back and has made
+    /// no commit since.
     Behind,
     Diverged,
 }
 
 struct JournalScan {
-    /// The last commit that is in an entry up to the position, or not after the watermark.
+    /// The timestamp of the journal's last commit that is in an entry up to the stream position, or
+    /// is at or before the position's watermark.
     head: Timestamp,
     /// The journal ends before the position.
     is_short: bool,
 }
 
-/// Finds a journal's head at a position. Stops early at a head after `limit`.
+/// Finds the timestamp of a journal's last commit (its head) as of `position`. Stops early on
+/// finding a commit later than `limit`.
 fn scan_journal(
     journals: &dyn JournalReader,
     journal: JournalId,
@@ -68,8 +72,9 @@ fn scan_journal(
     Ok(JournalScan { head, is_short: false })
 }
 
-/// Reads the heads of a position that is known to lie on this node's history and that its storage has reached. Blocks on
-/// the disk. Fails with [`Error::Trimmed`].
+/// Returns `position` with the head of each journal filled in. The position must be on this node's
+/// history, and local storage must have reached it. Blocks on the disk. Fails with
+/// [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn with_heads(
     position: StreamPosition,
     journals: &dyn JournalReader,
@@ -87,8 +92,10 @@ pub fn with_heads(
     Ok(StreamPosition { heads, ..position })
 }
 
-/// Judges a position on a node whose storage had reached `applied` before the call. `snapshot` is the timestamp of rows that
-/// the consumer has copied without seeing their commits, or zero. Fails with [`Error::Trimmed`].
+/// Checks whether `position` is on this node's journal history. `applied` is local storage's
+/// watermark, read before the call. `snapshot` is the timestamp of the snapshot that the consumer
+/// started from, whose commits it has not seen, or zero. Fails with [`Error::Trimmed`] if the
+/// journals no longer reach back to the position.
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,
@@ -98,7 +105,8 @@ pub fn judge(
     let watermark = position.watermark;
     let last_seen = position.last_commit.map(|(_, tau)| tau);
     let latest_allowed = last_seen.map_or(watermark, |tau| tau.max(snapshot).min(watermark));
-    // A commit after `applied` may not have reached this node yet.
+    // An expected commit counts as lost only up to `applied`. A later one may just not have reached
+    // this node yet.
     let is_lost = |expected: Option<Timestamp>, found: Timestamp| {
         expected.is_some_and(|tau| found < tau && tau <= applied)
     };

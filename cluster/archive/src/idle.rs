@@ -9,8 +9,8 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// For this long after the last commit, edits keep their usual pace, so that the commit's edit gets
-/// its copy soon.
+/// For this long after the last commit, manifest edits are written at the normal rate. Each edit
+/// contains a copy of its predecessor, so the edit with the last commit soon has a second copy.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the long interval applies.
@@ -18,13 +18,15 @@ const LONG_IDLE: Duration = Duration::from_secs(600);
 pub(crate) const LONG_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Archive {
-    /// The time until the next edit if nothing is committed. `None` if the window is extended every few seconds.
+    /// The interval between manifest edits while nothing is committed. `None` means that the normal
+    /// interval of a few seconds applies.
     pub fn idle_interval(&self) -> Option<Duration> {
         let manifest = self.manifest();
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
-        // A new snapshot needs a recent tip, and nodes before cluster version 3 would report an old
-        // tip as lag.
+        // Keep the normal interval if a snapshot is due, because it needs a recent archive end.
+        // Also keep it before cluster version 3, where nodes would report an old archive end as
+        // lag.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

@@ -20,7 +20,8 @@ use crate::store::map_concurrently;
 struct RangeDeletions(HashMap<Vec<u8>, Timestamp>);
 
 impl RangeDeletions {
-    /// Changes of `key` before this timestamp are deleted.
+    /// The timestamp of the latest range tombstone that covers `key`. Earlier changes of the key
+    /// are deleted.
     fn before(&self, key: &[u8]) -> Option<Timestamp> {
         if self.0.is_empty() {
             return None;
@@ -30,7 +31,8 @@ impl RangeDeletions {
     }
 }
 
-/// Unless the timestamp is pinned, reads can fail with [`Error::Missing`] once its layers are compacted or expire.
+/// The database at one timestamp. Unless that timestamp is pinned, reads can fail with
+/// [`Error::Missing`] once its layers are compacted or expire.
 #[derive(Clone)]
 pub struct Image {
     objects: Arc<Objects>,

@@ -30,7 +30,7 @@ pub const FOLDER: &str = "layers";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayerId {
-    /// The epoch of the archiver that wrote it.
+    /// The epoch of the archiver that wrote the layer.
     pub epoch: u64,
     pub random: u64,
 }
@@ -51,9 +51,10 @@ impl LayerId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LayerKind {
-    /// Every row at `to`.
+    /// Holds every row as of the layer's `to` timestamp.
     Snapshot,
-    /// Every change after `from` up to `to`. `level` counts how often it was merged.
+    /// Holds every change after the layer's `from` timestamp, up to and including `to`. `level` is
+    /// the number of merges that the data has gone through.
     Log { level: u8 },
 }
 
@@ -89,8 +90,8 @@ impl Layer {
     }
 }
 
-/// The key range of a file or block, and the byte range of its frame. For a file, that is the index
-/// frame.
+/// The key range of a file or block, and the byte range of its frame. For a file, the byte range is
+/// that of its index frame.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Extent {
     pub first_key: Bytes,

@@ -43,7 +43,7 @@ const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterShape {
     pub adjudicators: u32,
-    /// In order: table ids contain an index into this list.
+    /// The order matters, because table ids contain an index into this list.
     pub home_regions: Vec<String>,
     /// Rows may use the formats of this version.
     pub version: ClusterVersion,
@@ -93,7 +93,8 @@ pub struct Manifest {
     shape: ClusterShape,
     clock: ClockHistory,
     tip: Option<StreamPosition>,
-    /// First and last timestamps, ascending like `snapshots` and `log`.
+    /// The first and last timestamp of each time range without missing commits. Sorted by time, as
+    /// are `snapshots` and `log`.
     spans: Vec<(Timestamp, Timestamp)>,
     snapshots: Vec<LayerId>,
     log: Vec<LayerId>,
@@ -136,19 +137,20 @@ impl Manifest {
         self.damaged_until
     }
 
-    /// Whether the times at the archive's end need a layer that may be damaged.
+    /// Whether restoring the latest archived time needs a layer that may be damaged.
     pub(crate) fn is_end_damaged(&self) -> bool {
         self.damaged_until.is_some()
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
     }
 
-    /// Whether the cluster's version allows copies of edits, pins and the header, and the stored
-    /// time for expiry.
+    /// Whether the archive stores redundant copies of edits, pins and the header, and the time used
+    /// for expiry. All of these need cluster version 3.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
 
-    /// Whether the cluster's version allows journal heads in the tip.
+    /// Whether the archive's stream position includes each journal's last commit timestamp (its
+    /// head), which needs cluster version 3.
     pub(crate) fn stores_heads(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -164,14 +166,15 @@ impl Manifest {
 
     /// The timestamp before which data may expire, if the time of day is `now`.
     pub fn cutoff_at(&self, now: WallTime, retention: Duration) -> Timestamp {
-        // Timestamps stay ahead after a forward jump of the clock is corrected, and wall times
-        // repeat after a jump back. So data expires only if it is old by both.
+        // Data expires only if it is old by both wall time and commit timestamp. Neither is
+        // reliable alone: timestamps stay ahead after a forward clock jump is corrected, and wall
+        // times repeat after a backward jump.
         let before = |nanos: u64| {
             let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
-        // Expiry also drops old restore pins, by their timestamps alone. Expire nothing if that
-        // would drop a pin too early.
+        // Expiry also drops the pins of old restores, and measures their age only by commit
+        // timestamps. Expire nothing if that would drop a pin that is not yet old by wall time.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self
             .pins

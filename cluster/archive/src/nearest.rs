@@ -11,8 +11,8 @@ use crate::manifest::{Manifest, separate_damage};
 use crate::time::{Target, WallTime};
 use crate::verify::incomplete_layers;
 
-/// The most that is downloaded to verify the result. Beyond it, only the sizes of files are
-/// checked.
+/// The maximum number of bytes downloaded to verify the suggested time's layers. For layers beyond
+/// this budget, only the file sizes are checked.
 const CHECK_BYTES: u64 = 256 << 20;
 /// The precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;
@@ -35,7 +35,8 @@ fn search(archive: &Archive, at: Timestamp, damaged: Option<LayerId>) -> Result<
     let mut bad: BTreeSet<LayerId> = incomplete.iter().map(|(layer, _)| layer.id).collect();
     bad.extend(damaged);
     let (mut checked, mut budget) = (BTreeSet::new(), CHECK_BYTES);
-    // Each round but the last finds another bad layer.
+    // Verify the layers of the nearest candidate, and search again if one is damaged. The loop
+    // ends, because every repetition adds a layer to `bad`.
     while let Some((found, time)) = nearest_without(&manifest, at, &bad) {
         let known = bad.len();
         for layer in manifest.layers_at(found)? {
@@ -54,7 +55,8 @@ fn search(archive: &Archive, at: Timestamp, damaged: Option<LayerId>) -> Result<
     Ok(None)
 }
 
-/// The nearest time that needs no `bad` layer, with its timestamp.
+/// Finds the restorable time nearest to `at` that needs none of the `bad` layers. Returns it as a
+/// timestamp and as a wall time.
 fn nearest_without(
     manifest: &Manifest,
     at: Timestamp,
@@ -68,8 +70,9 @@ fn nearest_without(
             let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
             let start = first.max(snapshot.to);
             if start <= end {
-                // Also try the neighbours: rounding to a wall time may leave the range, and a
-                // pinned instant uses other layers.
+                // Also try one microsecond earlier and later. Rounding to a wall time may move
+                // `tau` out of the range, and a pinned timestamp is restored from other layers,
+                // which may be damaged.
                 let tau = at.clamp(start, end);
                 candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
             }

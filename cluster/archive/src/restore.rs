@@ -205,7 +205,8 @@ fn produce(
         progress.rows += batch.offsets.len() as u64;
         progress.done_bytes = progress.total_bytes - rows.bytes_left();
         on_progress(progress);
-        // A writer that has stopped reports its own error.
+        // A failed send means that the writer thread has stopped, and that thread reports its own
+        // error.
         if batch.offsets.is_empty() || sender.send(batch).is_err() {
             return Ok(());
         }

@@ -21,12 +21,13 @@ const ROUND_BYTES: u64 = 4 << 20;
 const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
-/// A store may charge for requests and bytes. So the pause grows by its initial length after each
-/// step of rounds, up to a maximum factor.
+/// A store may charge for requests and bytes, so scrubbing slows down over time. After every
+/// `ROUNDS_PER_STEP` rounds the pause grows by its initial length, up to `MAX_PAUSE_FACTOR` times
+/// that length.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a metered store, the layers are listed this often, and the pause between rounds doubles up to
-/// a limit.
+/// On a store that charges for requests, the layer files are listed this often. The pause between
+/// full rounds starts at this value and doubles up to a limit.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
@@ -39,13 +40,14 @@ pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
     rounds: u32,
-    /// The time waited since the last round, and the minimum pause that the round returned.
+    /// The time since the last round. The next round starts no sooner than `pause`.
     waited: Duration,
     pause: Duration,
 }
 
 impl Scrubber {
-    /// Runs a round, or on a metered store mostly just lists the layers. Returns the pause before the next call.
+    /// Runs a scrubbing round, and returns the pause before the next call. On a store that charges
+    /// for requests, most calls only list the layer files and check their sizes.
     pub fn run(&mut self, archive: &Archive) -> Result<Duration> {
         if !archive.objects().store().is_metered() {
             return self.round(archive);
@@ -69,7 +71,8 @@ impl Scrubber {
         Ok(pause)
     }
 
-    /// Checks everything but the layers' checksums, and the next part of those. Returns the pause before the next round.
+    /// Checks the header, the manifest, the pin objects and the sizes of all layer files, and
+    /// verifies the checksums of the next few files. Returns the pause before the next round.
     fn round(&mut self, archive: &Archive) -> Result<Duration> {
         let objects = archive.objects();
         if let Some(damage) = objects.repair_header(archive.manifest().keeps_copies())? {
@@ -125,7 +128,8 @@ impl Scrubber {
 }
 
 fn report(archive: &Archive, layer: &Arc<Layer>, damage: &Error) -> Result<()> {
-    // Deleting a pin may have freed the layer meanwhile.
+    // Skip damage that is already recorded, and a layer that was deleted legitimately meanwhile
+    // because its last pin was removed.
     if archive.manifest().damaged_until() >= Some(layer.to)
         || !archive.refresh()?.layers().contains_key(&layer.id)
     {

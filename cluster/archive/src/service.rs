@@ -68,7 +68,8 @@ pub struct Config {
     pub journals: Arc<journal::Node>,
     pub retention: Arc<Retention>,
     pub clock: Arc<dyn Clock>,
-    /// Used if the path in the cluster's settings does not exist on this node.
+    /// This node's archive key file. It is used if the key file named in the cluster's settings
+    /// does not exist on this node.
     pub key_file: Option<PathBuf>,
     /// A witness stores no settings, and takes them from the archiver's reports.
     pub is_witness: bool,
@@ -97,7 +98,7 @@ struct Report {
     error: Option<String>,
 }
 
-/// Reset when the destination changes.
+/// This node's in-memory backup state. It is reset when the archive's location changes.
 #[derive(Default)]
 struct State {
     settings: Settings,
@@ -107,14 +108,16 @@ struct State {
     report: Option<Report>,
     /// Why this node could not open, claim or append to the archive.
     error: Option<String>,
-    /// The store that was opened last. Its requests may be failing before there is an archiver to report that.
+    /// The most recently opened store. It is kept so that failing requests can be reported while
+    /// the archive is still being opened and there is no archiver yet.
     opened: Option<Weak<dyn Store>>,
     maintenance_error: Option<String>,
-    /// Unarchived entries were given up to protect the disk.
+    /// Journal entries were trimmed before they were archived, to keep the disk from filling up.
     is_over_budget: bool,
     /// A caller is waiting for this timestamp to be archived.
     wanted: Timestamp,
-    /// This node should commit a heartbeat, which makes another node's archiver extend the window.
+    /// Set if this node should make a heartbeat commit, which causes the archiver on another node
+    /// to extend the restorable window.
     wants_edit: bool,
 }
 
@@ -163,7 +166,9 @@ impl BackupService {
         service
     }
 
-    /// Lets this node archive, once it can commit. Waits briefly, so that its first commits are inside the window.
+    /// Allows this node to become the archiver. Call it once the node can commit. If this node is
+    /// the only candidate, waits briefly for the first snapshot, so that its first commits are
+    /// restorable.
     pub async fn activate(self: &Arc<Self>) {
         self.tick();
         let is_first = self.config.cluster.candidates() == [self.config.node];
@@ -229,7 +234,8 @@ impl BackupService {
             return state.resign();
         };
         let activity = archiver.archive().objects().store().activity();
-        // A slow but running upload is no stall: another node's would take as long.
+        // An upload that is slow but still running does not count as a stall, because it would take
+        // just as long from another node.
         let is_stalled = state.election.is_stalled(monotonic()) && activity != Activity::Running;
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
@@ -304,13 +310,13 @@ impl BackupService {
         Status::of_node(&mut self.state.lock(), self.config.node, now)
     }
 
-    /// Requests an early extension of an idle database's window, for a caller that polls its end.
-    /// Does not block.
+    /// Asks the archiver to extend an idle database's restorable window now instead of at the next
+    /// idle interval. For callers that poll for the window's end. Does not block.
     pub fn extend_window(&self) {
         let mut state = self.state.lock();
         let idle = state.report.as_ref().filter(|report| report.unchanged_until.is_some());
         let Some(after_tip) = idle.map(|report| report.tip.watermark.next()) else { return };
-        // Request it only once for each tip.
+        // Make the request only once for each position of the archive's end.
         if state.wanted < after_tip {
             state.wanted = after_tip;
             state.wants_edit = state.archiver.is_none();
@@ -318,7 +324,7 @@ impl BackupService {
         }
     }
 
-    /// A timestamp after every acknowledged commit, which local storage has reached.
+    /// Waits until local storage has applied every acknowledged commit, and returns its watermark.
     async fn reach_now(&self) -> Result<Timestamp> {
         let storage = &self.config.source.storage;
         let reached = timeout(TIMEOUT, storage.wait_for(self.config.clock.now().latest)).await;
@@ -397,8 +403,8 @@ impl BackupService {
         let before = Settings::read(&self.config.source.storage)?;
         let mut change = change.clone();
         if before.destination.is_none() {
-            // While backup is off, this node's `--archive-key-file` applies only once an archive is
-            // set.
+            // While backup is off, store this node's `--archive-key-file` only if the same change
+            // also sets an archive location.
             let own = self.config.key_file.clone();
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),
@@ -435,7 +441,8 @@ impl BackupService {
         self.state.lock().wanted = now;
         self.wake_worker.notify_one();
         if self.state.lock().archiver.is_none() {
-            // Without a commit, another node's archiver would only move at its next idle heartbeat.
+            // The archiver is on another node. Make a commit, or it would not advance the archive
+            // until its next idle interval.
             self.commit_heartbeat().await;
         }
         let is_archived =

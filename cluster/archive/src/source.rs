@@ -120,7 +120,7 @@ pub fn scan(
         tau: at,
         direction: Direction::Ascending,
         filter: None,
-        // A scan with a limit does not fill the row cache.
+        // Setting any limit keeps the scan from filling the row cache.
         limit: Some(u64::MAX),
     };
     loop {

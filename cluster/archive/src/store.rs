@@ -26,7 +26,7 @@ pub trait Store: std::fmt::Display + Send + Sync {
     /// Full names and sizes of the objects in a folder, in any order.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
 
-    /// Deletes those objects that exist.
+    /// Deletes the named objects. Missing ones are ignored.
     fn delete(&self, names: Vec<String>) -> Result<()>;
 
     /// The number of reads to run concurrently.

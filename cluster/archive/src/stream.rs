@@ -21,16 +21,18 @@ use crate::error::{Error, Result};
 pub trait JournalReader: Send + Sync {
     fn journals(&self) -> Vec<JournalId>;
 
-    /// A bounded number of the entries that follow `after`, without holes. Empty only if storage has been given no
-    /// later entry, and never for a position beyond the journal's end. Fails with [`Error::Trimmed`].
+    /// Reads a limited number of consecutive entries that follow `after`. The result is empty only
+    /// if no later entry has been delivered to storage. Fails if `after` is beyond the journal's
+    /// end, and with [`Error::Trimmed`] if the entries were trimmed.
     fn read(
         &self,
         journal: JournalId,
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>>;
 
-    /// A position that can be read from, at or before both `position` and the journal's end, and the timestamp of the last
-    /// commit up to there. Fails with [`Error::Trimmed`].
+    /// Returns a position that `read` can start from, at or before both `position` and the
+    /// journal's end, with the timestamp of the last commit up to that position. Fails with
+    /// [`Error::Trimmed`] if `position` was trimmed.
     fn trim_point_before(
         &self,
         journal: JournalId,
@@ -68,7 +70,7 @@ impl JournalReader for journal::Node {
     }
 }
 
-/// A journal that is not listed is at its beginning.
+/// A position for each journal. A journal that is not listed is at its beginning.
 pub type Positions = BTreeMap<JournalId, Position>;
 
 /// For each journal, the earlier of the two positions.
@@ -86,8 +88,8 @@ pub enum Holder {
     Standbys,
 }
 
-/// Retains a node's journals for all holders. A holder keeps everything until it first calls
-/// [`Retention::set`].
+/// Keeps a node's journals from being trimmed past what any `Holder` needs. Until a holder first
+/// calls [`Retention::set`], it is assumed to need every entry.
 pub struct Retention {
     journals: Arc<journal::Node>,
     needed: Mutex<[Option<Positions>; 2]>,
@@ -101,7 +103,8 @@ impl Retention {
         Arc::new(Retention { journals, needed })
     }
 
-    /// The holder needs the entries after these positions, or none.
+    /// Records that `holder` needs the entries after these positions. `None` means that it needs no
+    /// entries.
     pub fn set(&self, holder: Holder, after: Option<&Positions>) {
         let mut needed = self.needed.lock();
         needed[holder as usize] = after.cloned();
@@ -141,8 +144,8 @@ impl CommitStream {
     ) -> Result<Vec<DeliveredTransaction>> {
         let (mut commits, mut bytes) = (Vec::<DeliveredTransaction>::new(), 0);
         while self.merge.watermark() < watermark && bytes < max_bytes {
-            // Read only the journals that hold the merge back, so that at most one read of each is
-            // buffered.
+            // Read only from the journals that keep the merge's watermark from advancing, so that
+            // at most one read per journal is buffered.
             for journal in self.merge.behind(self.merge.watermark().next()).collect::<Vec<_>>() {
                 let after = self.read_up_to[&journal];
                 let entries = journals.read(journal, after)?;

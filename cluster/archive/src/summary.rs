@@ -22,13 +22,14 @@ impl fmt::Display for Window {
     }
 }
 
-/// A pinned instant.
+/// A pinned point in time, such as a named snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub name: String,
     pub kind: PinKind,
     pub time: WallTime,
-    /// The stored bytes that a restore reads. Backups share most of them.
+    /// The number of stored bytes that restoring this backup reads. Most of those bytes are shared
+    /// with other backups.
     pub size_bytes: u64,
 }
 
@@ -38,7 +39,7 @@ pub struct Summary {
     pub encrypted: bool,
     pub earliest_restorable: Option<WallTime>,
     pub latest_restorable: Option<WallTime>,
-    /// More than one if there are gaps.
+    /// The time ranges that can be restored. There is more than one if the archive has gaps.
     pub windows: Vec<Window>,
     /// Oldest first.
     pub backups: Vec<Backup>,
@@ -56,7 +57,8 @@ pub struct Summary {
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);
-        // If the clock was set back to before the window's first instant, the window is shown from that change on.
+        // If the clock was set back so far that the window would end before it starts, show the
+        // window as starting at that clock change.
         let changes = manifest.clock().changes().filter(|change| (first..last).contains(change));
         let mut starts = std::iter::once(first)
             .chain(changes.map(Timestamp::next))
@@ -67,7 +69,7 @@ pub fn windows(manifest: &Manifest) -> Vec<Window> {
 }
 
 impl Summary {
-    /// From the manifest as last read. Does not block.
+    /// Summarizes the archive from its cached manifest. Does not block.
     pub fn of(archive: &Archive) -> Summary {
         let manifest = archive.manifest();
         let backups = manifest.pins().iter().map(|(name, pin)| Backup {
@@ -100,7 +102,7 @@ impl Summary {
         }
     }
 
-    /// Gaps and damage.
+    /// One message for each gap in the archive and for each damage found.
     pub fn warnings(&self) -> Vec<String> {
         let gaps = self.windows.windows(2);
         let gaps = gaps

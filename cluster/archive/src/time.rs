@@ -10,8 +10,8 @@ use crate::error::{Error, Result};
 const MAX_NAME_BYTES: usize = 63;
 /// Smaller changes of the clock offset are not recorded.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// An offset that shrinks gradually is recorded in steps. A gap in wall time below this size is
-/// such a step, not a jump.
+/// A clock offset that shrinks gradually is recorded in small steps, each of which skips some wall
+/// time. A skip shorter than this is treated as such a step and not as a clock jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -20,7 +20,7 @@ const SLEW_NANOS: u64 = 1_000_000_000;
 pub struct WallTime(jiff::Timestamp);
 
 impl WallTime {
-    /// Rounds down.
+    /// Converts nanoseconds since the Unix epoch, rounding down to a microsecond.
     pub fn from_nanos(nanos: u64) -> WallTime {
         WallTime(
             jiff::Timestamp::from_microsecond((nanos / 1_000).cast_signed())
@@ -32,7 +32,7 @@ impl WallTime {
         WallTime::from_nanos(runtime::clock::machine_time().0)
     }
 
-    /// Since the Unix epoch, saturating.
+    /// Nanoseconds since the Unix epoch, clamped to the range of `u64`.
     pub fn nanos(self) -> u64 {
         u64::try_from(self.0.as_nanosecond().max(0)).unwrap_or(u64::MAX)
     }
@@ -128,7 +128,8 @@ fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     }
 }
 
-/// A name must not read as another kind of [`Target`].
+/// Validates a snapshot name. It must not be parsable as another kind of [`Target`], such as
+/// `latest`.
 pub fn check_name(name: &str) -> Result<()> {
     let is_valid = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
@@ -142,8 +143,8 @@ pub fn check_name(name: &str) -> Result<()> {
     })
 }
 
-/// How many nanoseconds cluster time was ahead of `now()` because a clock was set back, with the
-/// timestamp after which each offset applies.
+/// The history of the offset between commit timestamps and SQL's `now()`, which arises when a clock
+/// is set back. Each element is a timestamp, and the offset in nanoseconds that applies after it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClockHistory(Vec<(Timestamp, u64)>);
 
@@ -175,7 +176,8 @@ impl ClockHistory {
         WallTime::from_nanos(tau.minus_nanos(self.offset_at(tau)).0)
     }
 
-    /// A time of day that occurred twice means the later occurrence. One that was skipped means the moment of the jump.
+    /// Converts a wall time to a commit timestamp. A time that occurred twice maps to its later
+    /// occurrence, and a time that a clock jump skipped maps to the moment of the jump.
     pub fn timestamp(&self, time: WallTime) -> Timestamp {
         let (wall, mut end) = (Timestamp(time.nanos()), Timestamp::MAX);
         let mut jump = None;
@@ -200,7 +202,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     #[test]
-    fn targets_are_unambiguous() {
+    fn restore_targets_parse_unambiguously() {
         let parse = |text| Target::parse(text, WallTime::from_nanos(4_200 * SECOND + SECOND / 2));
         let expected = Target::Time(WallTime::from_nanos(3_600 * SECOND + SECOND / 2));
         for text in [
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_may_follow_the_time_unless_it_is_ambiguous() {
+    fn restore_target_accepts_only_unambiguous_time_zones() {
         let parse = |text| Target::parse(text, WallTime::from_nanos(0));
         let expected = Ok(Target::Time(WallTime("2027-01-31T12:00:00Z".parse().unwrap())));
         for text in [

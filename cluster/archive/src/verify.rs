@@ -56,7 +56,8 @@ fn report_damage(archive: &Archive, until: Timestamp) {
     }
 }
 
-/// The layers with a file that is missing or has the wrong size, newest first. One may have been freed meanwhile.
+/// The layers with a file that is missing or has the wrong size, newest first. The result may
+/// include a layer that was deleted legitimately after `manifest` was read.
 pub(crate) fn incomplete_layers(
     archive: &Archive,
     manifest: &Manifest,
@@ -105,7 +106,9 @@ pub fn check_objects(archive: &Archive) -> Result<usize> {
     Ok(layers.iter().map(|layer| layer.files.len()).sum())
 }
 
-/// Restores `at` into an empty engine and reads it back. The rows must match `cluster`, or else a second read of the archive.
+/// Restores the timestamp `at` into the empty engine `scratch` and reads the rows back. Their
+/// digest must equal `cluster` if it is given, and otherwise the digest of a second read of the
+/// archive.
 pub fn check_restore(
     archive: &Archive,
     at: Timestamp,

@@ -48,7 +48,7 @@ struct Location {
     /// The directory's creation time in nanoseconds, if the file system records it.
     created: Option<u64>,
     host: String,
-    /// Containers usually have none.
+    /// The machine id. Containers usually have none.
     machine_id: Option<String>,
     node_addr: String,
 }
@@ -83,8 +83,9 @@ impl Location {
         })
     }
 
-    /// Whether both are the same directory on disk. A device number may change at a boot, and a
-    /// path by renaming; both change for a mounted snapshot.
+    /// Whether `self` and `last` are the same directory on disk. Either the device number or the
+    /// path may differ, because a reboot can change the first and a rename the second. If both
+    /// differ, the directory may be a mounted disk snapshot.
     fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
@@ -113,7 +114,8 @@ impl Location {
         let is_other_machine = machines.is_some_and(|(own, last)| own != last);
         match (self.is_same_directory(last), self.node_addr == last.node_addr) {
             (false, false) => true,
-            // A copy of a whole disk has the same inodes.
+            // The same inode does not prove that this is the original, because a copy of a whole
+            // disk keeps the inodes.
             (true, false) => is_other_host || is_other_machine,
             (false, true) => self.has_local_address() && (is_other_host || is_other_machine),
             // The host name is ignored, because a recreated container gets a new one.
@@ -172,7 +174,8 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // During a detach no location is recorded: no other directory has the new id yet.
+    // Record no location during a detach. No other directory has the new cluster id yet, so this
+    // one cannot be a copy.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
@@ -187,14 +190,16 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     Ok(())
 }
 
-/// Whether a locked directory last ran in this place as the original.
+/// Whether the directory is the original, and is still where its node last ran. The caller must
+/// hold the directory's lock.
 pub fn is_original(directory: &Path) -> Result<bool, Exit> {
     let last = LastStart::read(directory)?;
     let Some(place) = last.place.filter(|_| last.copy_id.is_none()) else { return Ok(false) };
     Ok(!Location::of(directory, "")?.is_copy_of(&place))
 }
 
-/// Gives a locked directory a cluster id of its own, and returns it.
+/// Gives a copied directory a cluster id of its own, and returns that id. The caller must hold the
+/// directory's lock.
 pub fn begin_detach(directory: &Path, identity: &Identity) -> Result<Uuid, Exit> {
     let new = || with_second_half(identity.cluster_id, rand::random());
     let id = LastStart::read(directory)?.detached_id.unwrap_or_else(new);
@@ -208,7 +213,8 @@ pub fn complete_detach(directory: &Path, node_addr: &str) -> Result<(), Exit> {
     LastStart { place, ..LastStart::default() }.write(directory)
 }
 
-/// Makes the next start of a locked directory that of the original, wherever it is.
+/// Clears the recorded location, so that the next start treats the directory as the original
+/// wherever it is. The caller must hold the directory's lock.
 pub fn confirm_move(directory: &Path) -> Result<(), Exit> {
     let detached_id = LastStart::read(directory)?.detached_id;
     LastStart { detached_id, ..LastStart::default() }.write(directory)

@@ -150,7 +150,8 @@ impl DirectoryLock {
     ) -> Result<DataDirectory, Exit> {
         let path = &self.path;
         let (identity, is_new) = match self.identity()? {
-            // As for a new cluster, the first start of a restored one decides about TLS.
+            // The first start of a restored cluster decides whether it uses TLS, as for a new
+            // cluster.
             Some(_)
                 if origin::Origin::read(path)?
                     .is_some_and(|origin| origin.first_start.is_some()) =>
@@ -203,14 +204,14 @@ fn create_private(path: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     match File::open(path.join("..")) {
         Ok(parent) => parent.sync_all(),
-        // The parent need not be readable.
+        // Skip the fsync if the parent directory is not readable.
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Requires a valid `origin.json`, not just the file's name, because a restore replaces the storage
-/// of such a directory.
+/// Whether a restore into the directory has begun and not finished. `origin.json` must be valid,
+/// not merely exist, because a new restore overwrites the storage of such a directory.
 fn is_unfinished_restore(path: &Path) -> bool {
     !path.join(IDENTITY_FILE).exists()
         && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
@@ -403,7 +404,8 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // The process id is only for the message.
+            // The file holds the process id of the lock's owner. A failed read only leaves it out
+            // of the error message.
             let _ = file.read_to_string(&mut holder);
             return Err(Exit::new(
                 Code::DataDirectory,

@@ -72,7 +72,8 @@ pub struct Initializer<'a> {
     pub has_init_flag: bool,
     /// The resolved `--node-addr`.
     pub node_addr: SocketAddr,
-    /// Whether that was a host name, for which a secure node may listen on all interfaces.
+    /// Whether `--node-addr` was given as a host name on a secure node, which may then listen on
+    /// all interfaces.
     pub is_named: bool,
     pub lock: &'a DirectoryLock,
     pub transport: &'a TransportConfig,
@@ -90,7 +91,8 @@ impl Initializer<'_> {
         Err(Exit::new(Code::DataDirectory, message))
     }
 
-    /// Resolves when this new node is to create the cluster, which may be never.
+    /// Resolves once this new node should create the cluster. Never resolves if the node should
+    /// join one instead.
     pub async fn wait_for_init(&self) -> Result<(), Exit> {
         if self.has_init_flag {
             tokio::select! {
@@ -129,7 +131,8 @@ impl Initializer<'_> {
             return Ok(());
         }
         if self.is_named {
-            // The machine's own name was widened to all interfaces.
+            // The host name resolves to loopback, but the node listens on all interfaces, so other
+            // hosts can reach it.
             return Ok(());
         }
         for (address, _) in answers.iter().filter(|(_, one)| **one == Presence::Absent) {
@@ -146,8 +149,8 @@ impl Initializer<'_> {
         Ok(())
     }
 
-    /// Probes the list until an address turns out to be a member, which is returned, or all are
-    /// known not to be.
+    /// Probes the `--join` addresses repeatedly. Returns the first address that belongs to a
+    /// cluster member, or `None` once it is certain that none does.
     async fn find_member(&self, absent: Absent) -> Result<Option<String>, Exit> {
         let mut last_logged = String::new();
         loop {
@@ -157,8 +160,8 @@ impl Initializer<'_> {
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
-                // With both --init and quorate init, the concurrent search may have withdrawn the
-                // claim.
+                // With both `--init` and `quorate init`, two searches run concurrently, and the
+                // other one may have withdrawn this claim. Probe again in that case.
                 Decision::Create if !self.transport.claim.is(claim) => {}
                 Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);

@@ -54,7 +54,8 @@ pub struct Order {
 }
 
 impl Order {
-    /// Ids are never reused, so the lost nodes identify a recovery.
+    /// Whether both orders describe the same recovery. Node ids are never reused, so the set of
+    /// lost nodes identifies it.
     fn is_same(&self, other: &Order) -> bool {
         (&self.lost, self.keep_later_commits) == (&other.lost, other.keep_later_commits)
     }
@@ -64,7 +65,7 @@ impl Order {
 #[serde(rename_all = "lowercase")]
 pub enum Progress {
     Ordered,
-    /// The journals may run again.
+    /// The logs have been rewritten, so the journals may start again.
     Edited,
     /// The lost nodes' removal is committed.
     Complete,
@@ -204,7 +205,8 @@ impl Recovery {
         recovery.store(&directory.path, &record)?;
         let lost = &record.order.lost;
         crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // The identity in memory is not the stored one if this directory is a copy.
+        // Update the in-memory identity separately. In a copied directory it has another cluster id
+        // than the stored one.
         directory.identity.lost_nodes.extend(lost);
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());

@@ -40,7 +40,8 @@ const SET_ASIDE: [&str; 6] =
 /// starting too.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A disk that keeps damaging files needs an operator.
+/// A node rejoins automatically at most this often per hour. A disk that keeps damaging files needs
+/// an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
 
 /// The contents of `rejoin.json`.
@@ -172,7 +173,8 @@ impl Candidate<'_> {
         self.nodes.iter().filter(move |one| one.node != own && one.state != NodeState::Gone)
     }
 
-    /// Asks all peers concurrently for a release. Returns the restart, or the last refusal.
+    /// Asks all peers concurrently whether this node may discard its data. If one agrees, returns
+    /// the `Exit` that restarts the node to rejoin; otherwise returns the last refusal.
     async fn ask(&self, reason: &str) -> Result<Exit, String> {
         let mut asked = Vec::new();
         for peer in self.peers() {
@@ -186,8 +188,8 @@ impl Candidate<'_> {
         Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
     }
 
-    /// For a node that cannot run: returns the restart that rejoins if a peer releases the node,
-    /// and otherwise `exit`.
+    /// Handles a node that cannot run. If a peer agrees that it may discard its data, returns the
+    /// `Exit` that restarts the node to rejoin. Otherwise returns `exit` unchanged.
     pub async fn replace(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         if self.peers().next().is_none() {
             return exit;
@@ -230,7 +232,8 @@ pub fn cached_nodes(platform: &Arc<dyn Platform>) -> Vec<NodeRecord> {
     membership::view::load_cache(&**platform)
 }
 
-/// Fails if an established member of a cluster has no log: it has forgotten its votes.
+/// Fails if an established member of a multi-node cluster has no Raft log. Such a node has
+/// forgotten its votes and must not vote again.
 pub fn check_log_exists(directory: &DataDirectory, nodes: &[NodeRecord]) -> Result<(), NodeError> {
     let (folder, own) = (directory.file("journal"), directory.identity.node_id);
     let is_missing = match std::fs::read_dir(&folder) {

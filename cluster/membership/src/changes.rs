@@ -35,7 +35,7 @@ impl MembershipChanges {
         MembershipChanges { context, commits, is_enabled: AtomicBool::new(false) }
     }
 
-    /// Called once the node has caught up and can commit.
+    /// Allows membership changes. Called once the node has caught up and can commit.
     pub(crate) fn enable(&self) {
         self.is_enabled.store(true, Ordering::Release);
     }
@@ -56,7 +56,8 @@ impl MembershipChanges {
         let started = Instant::now();
         loop {
             self.wait_for(self.context.clock.now().latest).await?;
-            // The watermark may be ahead of the clock, and a new leader refuses snapshots below its floor.
+            // Use the watermark as the snapshot, not the clock. A new leader's floor may be ahead
+            // of the clock, and it refuses older snapshots.
             let tau_start = storage.watermark();
             let snapshot = view::read(storage.as_ref(), tau_start).map_err(unavailable)?;
             let (writes, result) = decide(&snapshot)?;
@@ -120,7 +121,8 @@ impl MembershipChanges {
     /// Starts to remove a dead node, unless it has meanwhile restarted without `--ephemeral`.
     pub(crate) async fn decommission_ephemeral(&self, node: u32) -> Result<(), ChangeError> {
         let is_reachable = &|node| self.context.membership.is_reachable(node);
-        // It never counts towards the required voters, so it may leave a degraded cluster.
+        // Force the removal even in a degraded cluster: an ephemeral node never counts towards the
+        // required voters.
         let command = Command::Decommission { nodes: vec![node], force: true };
         let has_started = self.transact(|snapshot| {
             if !snapshot.present().any(|record| record.node == node && record.is_ephemeral) {

@@ -37,7 +37,7 @@ const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The probes per round. The first also wakes the peer's runtime, so the second measures a shorter
 /// round trip.
 const PROBES: usize = 2;
-/// A node exits after its peers have disproved its declared clock bound for this long.
+/// A node exits if its peers' clocks have contradicted its `--max-clock-offset` for this long.
 const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
 /// A stored watermark is never this far ahead of cluster time.
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
@@ -64,7 +64,7 @@ pub struct ClockStatus {
     pub warning: Option<String>,
 }
 
-/// Capped at a day, to keep arithmetic in range.
+/// Converts a duration to nanoseconds, capped at one day so that later arithmetic cannot overflow.
 fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
 }
@@ -77,13 +77,14 @@ fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
 }
 
 fn local() -> Local {
-    // A node must be able to report any wall clock, however wrong.
+    // Cap the wall clock, so that even an absurd value fits into a report to the peers.
     let wall = offset_of(|| machine_time().min(Timestamp(4_000_000_000 * SECOND.unsigned_abs())));
     Local { wall, counter: counter_nanos(), kernel_error: None }
 }
 
 impl ClockSync {
-    /// `declared_error` is `--max-clock-offset`, `advertised` this node's HOST:PORT, and `watermark` that of its storage.
+    /// `declared_error` is the value of `--max-clock-offset`, `advertised` is this node's
+    /// HOST:PORT, and `watermark` is the watermark of its storage.
     pub fn new(
         membership: Arc<Membership>,
         network: Network,
@@ -102,7 +103,8 @@ impl ClockSync {
             wake: Notify::new(),
         };
         if sync.membership.is_multi_node() {
-            // The wall clock may be wrong, and a timestamp from the future could never be taken back.
+            // Start from a time before the stored watermark instead of from the wall clock. The
+            // wall clock may be wrong, and a timestamp from the future could never be taken back.
             let mut estimator =
                 sync.new_estimator(offset_of(|| watermark.minus_nanos(WATERMARK_MARGIN_NANOS)));
             sync.clock.calibrate(estimator.update(local(), &[]));
@@ -182,7 +184,8 @@ impl ClockSync {
             Err(error) if is_missing(&error) => {
                 let legacy =
                     self.probe_legacy(Route { service: ServiceId::Heartbeat, ..route }).await?;
-                // A current binary lacks the service for a moment too, while it starts.
+                // A current binary also lacks the clock service briefly while it starts. Ask again
+                // before treating the peer as an old binary.
                 ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
             }
             Err(_) => None,
@@ -245,7 +248,8 @@ impl ClockSync {
         Err(NodeError::Clock(message))
     }
 
-    /// The first round, before the journals open. Fails if running nodes disprove `--max-clock-offset`.
+    /// Runs the first round of clock probes, before the journals open. Fails if the running nodes'
+    /// clocks contradict `--max-clock-offset`.
     pub async fn begin(self: &Arc<Self>) -> Result<(), NodeError> {
         if !self.membership.is_multi_node() {
             return Ok(());
@@ -254,9 +258,10 @@ impl ClockSync {
         self.check_declared_error(0)
     }
 
-    /// Returns only if other nodes disprove `--max-clock-offset`. Sleeps while the node is alone.
+    /// Probes the peers' clocks periodically. Returns only if they contradict `--max-clock-offset`.
+    /// Sleeps while the node has no peers.
     pub async fn run(self: Arc<Self>) -> NodeError {
-        // The sender lives in `membership`.
+        // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         let mut outvoted_since = None;
         loop {

@@ -32,8 +32,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The default delay before finalization in a cluster. It is short because the rolling upgrade has
 /// already exercised the new binary.
 const CLUSTER_DELAY: Duration = Duration::from_secs(60);
-/// The default delay on a single node, where it is the only time to test the new binary before
-/// rollback becomes impossible.
+/// The default delay before finalization on a single node. It is long, because this is the
+/// operator's only chance to test the new binary while a rollback is still possible.
 const LONE_NODE_DELAY: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -76,7 +76,8 @@ pub struct Versions {
     pending: Mutex<String>,
 }
 
-/// The answers, if every node can run at the latest version.
+/// Returns each node's version if all nodes are ready and support the latest cluster version.
+/// Otherwise the error names a node that does not.
 fn all_support(answers: &Answers) -> Result<Vec<(u32, NodeVersion)>, String> {
     let check = |(node, answer): (&u32, &Result<NodeVersion, String>)| match answer {
         Ok(version) if version.supported < ClusterVersion::LATEST => {

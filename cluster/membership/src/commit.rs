@@ -30,7 +30,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
 /// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's floor.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// A commit is reported as unknown after this long without a quorum. One that was never sent is refused sooner.
+/// A commit is reported as unknown after this long without a quorum. A commit that was never sent
+/// to an adjudicator is refused sooner.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
 const ISOLATION_POLL: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +56,8 @@ impl CommitService {
         CommitService { context, adjudicators, batcher: Arc::default(), attempt_ids }
     }
 
-    /// Commits on a node that has peers.
+    /// Runs one commit on a node that has peers: batches it, submits it, and tries to resolve an
+    /// unknown outcome.
     async fn decide(self, routed: RoutedCommit, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let deciding = async {
             let in_flight = self.batcher.clone().join().await;
@@ -71,7 +73,8 @@ impl CommitService {
             outcome = deciding => outcome,
             () = isolated(&self.context) => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
         };
-        // A status query relies on the snapshot being in the past.
+        // Report an unknown outcome only once the snapshot is in the past, because a later status
+        // query for the transaction assumes that it is.
         if let (Outcome::Unknown { .. }, Some(in_doubt)) = (&outcome, in_doubt) {
             self.adjudicators.wait_until_past(in_doubt.tau_start).await;
         }

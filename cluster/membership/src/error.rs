@@ -8,7 +8,7 @@ pub enum NodeError {
     /// A component failed. Starting again may help.
     #[error("{0}")]
     Failed(String),
-    /// The data directory cannot be used, or not in this cluster.
+    /// The data directory is unusable, or cannot be used with this cluster.
     #[error("{0}")]
     DataDirectory(String),
     #[error("{0}")]

@@ -34,7 +34,8 @@ pub struct NodeObservation {
 pub struct JournalState {
     pub term: u64,
     pub leader: u64,
-    /// Empty in an observation during a membership change.
+    /// The journal's voters. An observation leaves this empty while a membership change is in
+    /// progress.
     pub voters: Vec<u64>,
 }
 
@@ -52,8 +53,8 @@ pub struct State {
     /// The term and the time of the last observation that changed anything.
     observed: (u64, i64),
     nodes: BTreeMap<u32, RecordedNode>,
-    /// Node ids are never reused, so a decommissioned node below this id that is not in `nodes`
-    /// already has its event.
+    /// One above the highest node id seen. Ids are never reused, so if a decommissioned node has a
+    /// lower id and is not in `nodes`, its removal has already been recorded.
     next_node: u32,
     journals: BTreeMap<u32, JournalState>,
     role: (ClusterRole, u64),
@@ -104,7 +105,8 @@ impl State {
         let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
-        // Successor ids are not assigned in order, so only `nodes` tracks them.
+        // The ids of rejoined nodes (successor ids) are not assigned in ascending order, so they
+        // must not advance `next_node`. Only `nodes` tracks them.
         let is_new = id >= self.next_node && !protocol::node_id::is_successor(id);
         if is_new {
             self.next_node = id.saturating_add(1);

@@ -71,7 +71,7 @@ pub struct HeartbeatResponse {
     pub round_trip: Duration,
     /// The node's disk is stalled, or it lacks a commit that this node had applied a round earlier.
     pub is_lagging: bool,
-    /// `None` from an older release.
+    /// `None` if the node runs an older release, which does not send these fields.
     pub(crate) progress: Option<Progress>,
 }
 
@@ -89,7 +89,7 @@ pub struct Heartbeats {
     changed_at: AtomicU64,
     poll_soon: Notify,
     commits: AtomicU64,
-    /// From the last round.
+    /// Each peer's response in the last heartbeat round.
     responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
     pins: Mutex<BTreeMap<u32, (Instant, Option<SnapshotPin>)>>,
     write_locality: Mutex<WriteLocality>,
@@ -235,8 +235,8 @@ impl Heartbeats {
             .record_round(self.membership.nodes().into_iter().filter_map(count));
     }
 
-    /// While its disk is sick, and until it has caught up, a node takes its own state from the peer
-    /// with the highest watermark.
+    /// A node with a sick disk may be unable to apply a drain or undrain of itself. So until it has
+    /// caught up again, it takes its own `NodeState` from the peer with the highest watermark.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
         let reports = responses.values().filter_map(|response| response.progress);
@@ -259,7 +259,7 @@ impl Heartbeats {
 
     /// Runs for ever. Sleeps while the node is alone.
     pub async fn run(self: Arc<Self>) {
-        // The sender lives in `membership`.
+        // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
             self.round().await;

@@ -10,10 +10,11 @@ use uuid::Uuid;
 
 use crate::Role;
 
-/// The format at cluster version 1. From version 2 on, the format is this plus the version.
+/// The data directory's format number at cluster version 1. From cluster version 2 on, the format
+/// number is this constant plus the version.
 pub const FORMAT: u32 = 3;
-/// The version 1 format of a cluster with home regions. A binary without them would look for rows
-/// in the wrong journals.
+/// The format number at cluster version 1 for a cluster with home regions. It keeps out binaries
+/// that do not support home regions, which would look for rows in the wrong journals.
 pub const FORMAT_WITH_HOMES: u32 = 4;
 pub const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 
@@ -50,8 +51,8 @@ pub struct Identity {
     /// On the first node of a cluster that was created as a standby: the id of its global database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_of: Option<Uuid>,
-    /// The nodes that a quorum recovery has declared lost. They count as decommissioned before that
-    /// can be committed.
+    /// The nodes that a quorum recovery has declared lost. They count as decommissioned even before
+    /// their removal has been committed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_nodes: BTreeSet<u32>,
 }

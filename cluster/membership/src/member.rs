@@ -80,9 +80,10 @@ pub struct MemberConfig {
     pub clock: ClockSource,
     /// The storage shard is taken from `identity`.
     pub storage: StorageOptions,
-    /// Raises the election timeout that is derived from round trips.
+    /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
-    /// How long a node may be silent before its votes move, or, if it is ephemeral, it is removed.
+    /// How long a node may be unresponsive before another node replaces it as a voter. An ephemeral
+    /// node is removed from the cluster after this time.
     pub repair_after: Duration,
     pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
@@ -94,7 +95,8 @@ pub struct MemberConfig {
 /// The result of opening a data directory.
 pub enum Opened {
     Running(Arc<Member>),
-    /// Storage ends before the log begins.
+    /// Storage needs journal entries that have been trimmed, so it must first be copied from
+    /// another node.
     Behind(Box<Resync>),
 }
 
@@ -334,7 +336,8 @@ impl Member {
             if let Some(successor) = successor
                 && journals.transfer_leader(journal, successor).await.is_ok()
             {
-                // Until the successor is known, other nodes still send their lock releases here.
+                // Keep running until the new leader is known, because until then other nodes send
+                // their lock releases to this node.
                 while journals.leader(journal).is_none_or(|leader| leader == own) {
                     tokio::time::sleep(LEADER_POLL).await;
                 }

@@ -207,7 +207,9 @@ impl Placement<'_> {
             members.filter(|member| member.is_voter).map(|member| member.node).collect();
         let voters = self.voters();
         if !voters.is_empty() && voters != voting {
-            // A change that cannot commit stops the journal, and `cluster recover` refuses one that is half done.
+            // Start the change only if majorities of both the old and the new voters respond. A
+            // change that cannot commit blocks the journal, and `cluster recover` refuses to run
+            // during an unfinished change.
             let can_commit = self.majority_answers(&voting) && self.majority_answers(&voters);
             return if can_commit { Step::SetVoters(voters) } else { Step::Wait };
         }

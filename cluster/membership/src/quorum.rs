@@ -34,7 +34,7 @@ impl QuorumMonitor {
     /// Checks until the process ends. Sleeps while the node is alone.
     pub async fn run(self: Arc<Self>) {
         let membership = &self.context.membership;
-        // The sender lives in `membership`.
+        // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

@@ -138,7 +138,7 @@ impl NodeState {
 pub struct NodeRecord {
     pub node: u32,
     pub node_addr: String,
-    /// Empty where no SQL is served.
+    /// The address for SQL clients; empty if the node serves no SQL.
     pub sql_addr: String,
     pub http_addr: String,
     pub locality: Locality,

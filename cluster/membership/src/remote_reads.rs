@@ -41,7 +41,7 @@ const RANKING_LIFETIME: Duration = Duration::from_millis(100);
 /// The most keys in a read that counts as short for hedging.
 const SHORT_READ_KEYS: usize = 16;
 
-/// Lower is better.
+/// The preference for a replica as the target of a read. Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// The replica is unresponsive, lagging or stalled, or has recently failed or been too slow.

@@ -31,15 +31,16 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The earlier nodes that `new` replaces. It has received the journals at their address, so they no
-/// longer run there.
+/// The earlier nodes that `new` replaces, because they had its address. `new` has been receiving
+/// the journals at that address, so they cannot still be running there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
     answers: impl Fn(u32) -> bool,
 ) -> Vec<NodeRecord> {
     let is_replaced = |old: &&NodeRecord| {
-        // A node that answers has moved, or has the same address on another network.
+        // An old node that still responds is not replaced: it has moved, or has the same address on
+        // another network.
         let is_displaced =
             old.node != new.node && old.node_addr == new.node_addr && !answers(old.node);
         is_displaced && (new.role.votes() || !old.role.votes())

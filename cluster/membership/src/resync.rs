@@ -84,8 +84,8 @@ impl Resync {
         let Identity { node_id, role, share, .. } = self.identity;
         let region = self.membership.get(node_id).unwrap_or_default().locality.region;
         let mut nodes = self.membership.nodes();
-        // The local membership table is stale: a joining node may be a member by now. If not, it
-        // rejects the request.
+        // Include joining nodes, because the local membership table is stale and they may be
+        // members by now. A node that is still joining rejects the request.
         let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
         nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
         nodes.sort_by_key(|one| one.locality.region != region);

@@ -24,7 +24,8 @@ use crate::platform::{Folder, blocking};
 use crate::{Identity, Platform, Role, wire};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the source of an unfinished snapshot is tried without progress, before another may be.
+/// How long an interrupted transfer is retried from the same source without progress, before
+/// another source may be tried.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 const RESUME_INTERVAL: Duration = Duration::from_millis(300);
 const MEMBERSHIP_ONLY: &[u8] = &[1];

@@ -39,7 +39,8 @@ pub(crate) struct Trimmer {
     durable: Mutex<HashMap<u64, Positions>>,
 
     failure: FailureSignal,
-    /// Storage reports from a thread outside the runtime.
+    /// Needed to spawn tasks, because storage reports its flushes from a thread outside the tokio
+    /// runtime.
     runtime: tokio::runtime::Handle,
 }
 
@@ -71,7 +72,8 @@ impl Trimmer {
 
     /// The position to trim each journal to, in order to meet the size limit.
     fn at_limit(&self) -> Positions {
-        // Older binaries cannot resync.
+        // Apply the size limit only from cluster version 2 on. An older binary cannot recover if
+        // the entries that it needs are trimmed.
         let may_limit = self.context.membership.is_multi_node()
             && self.context.membership.version().allows(ClusterVersion::V2);
         if !may_limit {

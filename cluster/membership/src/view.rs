@@ -272,7 +272,8 @@ impl Membership {
 
     /// Opens the route's connection in the background.
     pub fn connect(&self, route: Route) {
-        // Fails until the connection is established.
+        // Sending an empty message starts the connection attempt. The send fails until the
+        // connection is established, which does not matter.
         let _ = self.network.notify(route, Bytes::new());
     }
 

@@ -15,15 +15,16 @@ use crate::error::{Error, Result};
 use crate::store;
 use crate::timeline::Checkpoint;
 
-/// A batch ends at the first new timestamp beyond this size.
+/// Once a batch has this size, it ends before the next commit timestamp. Commits with equal
+/// timestamps stay in one batch.
 pub const BATCH_BYTES: usize = 1 << 20;
 /// A standby that is behind merges batches up to this size.
 const COMMIT_BYTES: usize = 4 << 20;
 /// Bytes counted for each change in addition to its key and value.
 const CHANGE_OVERHEAD: usize = 64;
 
-/// Whether standbys get a key: every archived key except those of the cluster's own replication
-/// state.
+/// Whether a key is replicated to standbys. All archived keys are, except those that hold the
+/// cluster's own replication state.
 pub fn is_replicated(key: &[u8]) -> bool {
     table_of(key) != Some(REPLICATION_TABLE) && archive::is_archived(key)
 }
@@ -109,7 +110,8 @@ impl Batcher {
         self.is_over
     }
 
-    /// Takes the next commits and the stream's position after them. Returns at least one batch.
+    /// Splits the next `commits` into batches. `reached` is the stream's position after those
+    /// commits. Returns at least one batch.
     pub fn cut<'a>(
         &mut self,
         commits: impl IntoIterator<Item = (JournalId, &'a DecidedTransaction)>,
@@ -117,7 +119,8 @@ impl Batcher {
     ) -> Result<Vec<Batch>> {
         let (mut batches, mut changes, mut ids, mut bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0);
-        // A checkpoint inside a journal entry makes the stream repeat that entry.
+        // Skip the commits that were already sent. If the checkpoint is in the middle of a journal
+        // entry, the stream returns that whole entry again.
         let done = self.end.position.watermark;
         for (journal, commit) in commits.into_iter().filter(|(_, commit)| commit.tau_commit > done)
         {

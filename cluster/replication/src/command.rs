@@ -65,9 +65,9 @@ pub enum Outcome {
     Unchanged,
     /// The checks passed, and nothing was changed.
     DryRun,
-    /// Nothing has changed.
+    /// The command was refused, and nothing was changed.
     Refused,
-    /// The command can be repeated.
+    /// The command did not finish in time. It is safe to repeat it.
     TimedOut,
 }
 
@@ -75,7 +75,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LossWindow {
     pub after: WallTime,
-    /// From `after` to the failover.
+    /// The time from `after` until the failover.
     pub seconds: f64,
 }
 

@@ -13,7 +13,7 @@ use crate::timeline::TimelineId;
 
 pub const MAX_STANDBYS: usize = 10;
 
-/// The timeline in which the directory was last changed, and a counter.
+/// The version of a directory: the timeline in which it was last changed, and a change counter.
 pub type Revision = (TimelineId, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,7 +93,9 @@ impl Directory {
         }))
     }
 
-    /// After a failover the other clusters may be lost, and must not pause the new primary's commits.
+    /// The directory for a cluster that has become the primary of `timeline`. After a failover it
+    /// clears `has_streamed`, because the other clusters may be lost and must not make the RPO
+    /// limit pause commits.
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

@@ -7,15 +7,17 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// Retrying may help. A commit may or may not have happened.
+    /// A temporary failure, so retrying may help. If the operation was a commit, it may or may not
+    /// have happened.
     #[error("{0}")]
     Unavailable(String),
-    /// An operator must act.
+    /// A permanent failure that an operator must resolve.
     #[error("{0}")]
     Refused(String),
     #[error("this cluster was removed from its global database")]
     Removed,
-    /// The standby must copy the rows again.
+    /// The primary has trimmed journal entries that the standby needs, so the standby must copy all
+    /// rows again.
     #[error("the journals no longer reach back to the checkpoint")]
     Trimmed,
     #[error(

@@ -53,8 +53,8 @@ impl Gate {
         let is_before_seeding = outcomes::created_at(id)
             .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
         Ok(match own {
-            // A local commit from before the last seeding may have been lost in a failover and
-            // overwritten.
+            // Trust a local commit only if it is later than the last seeding. An earlier one may
+            // have been lost in a failover, and its rows overwritten by the seeding.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
             _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
                 TransactionStatus::Committed { tau_commit: now }

@@ -57,7 +57,7 @@ fn model_budget() -> Budget {
     Budget { writes: 2, requests, ..Budget::default() }
 }
 
-/// One random run. Every second one replaces data directories.
+/// Runs one random simulation. Half of the seeds also roll back or wipe data directories.
 fn simulate(seed: u64) -> Result<Ending, String> {
     let mut random = StdRng::seed_from_u64(seed);
     let failovers = [0, 0, 1, 1, 3][random.random_range(0..5)];
@@ -150,7 +150,7 @@ fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[
 }
 
 #[test]
-fn standby_of_a_rolled_back_primary_does_not_cross_a_fork_with_the_lost_write() {
+fn standby_that_lacks_a_rolled_back_write_does_not_advance_past_a_fork_that_has_it() {
     use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -160,7 +160,7 @@ fn standby_of_a_rolled_back_primary_does_not_cross_a_fork_with_the_lost_write() 
 }
 
 #[test]
-fn rolled_back_primary_does_not_take_its_first_marker_for_its_second() {
+fn rolled_back_primary_distinguishes_two_markers_of_one_switchover_attempt() {
     use Action::{Commit, Copy, Fetch, Receive, Request, RollBack, TakeOver, Write};
     let budget = Budget { writes: 1, requests: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];

@@ -18,10 +18,11 @@ use crate::batch::{Change, Changes};
 use crate::error::Result;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
-/// Rows deleted with one commit.
+/// The maximum number of expired rows that one commit deletes.
 const EXPIRY_ROWS: usize = 10_000;
 
-/// Rounded down to a second; `None` for an id without a time.
+/// The creation time contained in a transaction id, rounded down to a second; `None` if the id
+/// contains no time.
 pub fn created_at(id: TransactionId) -> Option<Timestamp> {
     let (seconds, _) = id.0.get_timestamp()?.to_unix();
     Some(Timestamp(seconds.saturating_mul(NANOS_PER_SECOND)))

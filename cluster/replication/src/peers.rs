@@ -25,7 +25,7 @@ const DISCONNECTED_AFTER: Duration = Duration::from_secs(4);
 pub struct Summary {
     pub announcement: Announcement,
     pub nodes: Vec<Node>,
-    /// A standby has every commit of its checkpoint's timeline up to here.
+    /// For a standby: the timestamp up to which it has every commit of its checkpoint's timeline.
     pub complete: Option<Timestamp>,
     pub lag_seconds: Option<f64>,
     pub active_version: ClusterVersion,
@@ -78,11 +78,12 @@ impl Peers {
         self.get(cluster).map(|summary| &summary.nodes).or(stored).map_or(&[], Vec::as_slice)
     }
 
-    /// The positions after which other clusters may still read this cluster's journals; `None` if
-    /// they read nothing. Empty positions keep everything.
+    /// The positions after which other clusters may still need this cluster's journal entries.
+    /// `None` means that they need no entries, and an empty map that they may need all.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        // Both roles end with a read of the journals at the fork, even if no peer needs them.
+        // A switching or fenced cluster must still read its own journals at the fork, so keep every
+        // entry even if no peer needs it.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }
@@ -174,7 +175,8 @@ mod tests {
     use crate::state::State;
     use crate::timeline::Checkpoint;
 
-    /// The standby took over and handed over again before the old primary heard of either.
+    /// The switchover's target was promoted and has passed the primary role on to a third cluster,
+    /// before the old primary has learned of either change.
     #[test]
     fn switching_primary_retains_journals_when_its_target_is_in_a_later_timeline() {
         let (own, target) = (Uuid::from_u128(1), Uuid::from_u128(2));

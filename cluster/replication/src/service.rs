@@ -56,7 +56,8 @@ use crate::store::{self, Record, Store, blocking};
 use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
-/// A standby keeps its own journals at least this long, because it may be promoted before it next limits trimming.
+/// A standby keeps its own journal entries for at least this long. It may be promoted at any
+/// moment, and other clusters then need those entries before it has next updated its retention.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a starting primary waits to hear whether it has been replaced.
 const STARTUP_CHECK: Duration = Duration::from_secs(2);
@@ -81,8 +82,8 @@ pub struct Config {
     pub export_folder: PathBuf,
 }
 
-/// The time up to which the applier has every commit. It is ahead of the stored checkpoint while
-/// the primary is idle.
+/// The timestamp up to which this standby has applied every commit of the primary. It is ahead of
+/// the stored checkpoint while the primary is idle.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Progress {
     timeline: TimelineId,
@@ -104,7 +105,8 @@ struct Memory {
     has_peer_updates: bool,
     /// A timestamp at which the last change of the record, apart from its checkpoint, is visible.
     changed_at: Timestamp,
-    /// This node's position about [`RECENT`] ago and a newer one, with the time of the latter.
+    /// Two samples of this node's journal positions, taken about [`RECENT`] apart: the older one,
+    /// the newer one, and the time of the newer one.
     recent: (Positions, Positions, Duration),
 }
 
@@ -115,7 +117,8 @@ pub struct Replication {
     started: Instant,
     record: watch::Sender<Option<Arc<Record>>>,
     memory: Mutex<Memory>,
-    /// By cluster; the nil id stands for `--standby-of`.
+    /// The connections to other clusters, by cluster id. The nil id stands for the addresses given
+    /// with `--standby-of`.
     links: Mutex<BTreeMap<Uuid, Arc<Link>>>,
     is_read_only: AtomicBool,
     is_paused: AtomicBool,
@@ -231,9 +234,9 @@ impl Replication {
         self.refresh()
     }
 
-    /// A task that calls `react` on a blocking thread after each later demotion. If the node sees
-    /// the cluster as the primary of two different epochs in a row, it has missed a demotion, and
-    /// calls `react` too.
+    /// Returns a task that calls `react` on a blocking thread whenever this cluster stops being the
+    /// primary. If the node sees the cluster as the primary in two different epochs in a row, it
+    /// has missed a demotion in between, and calls `react` then too.
     pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
     where
         F: Fn() + Send + Sync + 'static,
@@ -303,7 +306,8 @@ impl Replication {
         self.has_inherited_record.load(Ordering::Relaxed)
     }
 
-    /// The stored record, without the other clusters if it is inherited; see [`copies`].
+    /// The record as this node should use it. In a copied data directory, the other clusters are
+    /// removed from it; see [`copies`].
     fn own_view(&self, stored: Record) -> Record {
         let cluster = self.cluster_id();
         let is_inherited = stored.state.cluster() != cluster;
@@ -312,7 +316,8 @@ impl Replication {
     }
 
     fn uptime(&self) -> Duration {
-        // The offset leaves room for relayed summaries that are older than this process.
+        // Add a year, so that subtracting the age of a relayed summary cannot underflow if the
+        // summary is older than this process.
         self.started.elapsed() + Duration::from_secs(86_400 * 365)
     }
 
@@ -382,8 +387,8 @@ impl Replication {
         has_changed
     }
 
-    /// The journal positions to retain. A standby that needs more than the budget has to seed again
-    /// when it returns.
+    /// The positions after which journal entries must be retained, within the disk budget. A
+    /// standby that needs older entries has to copy all rows again when it reconnects.
     fn needed_journals(&self, memory: &mut Memory, record: &Record) -> Positions {
         let (older, newer, sampled_at) = &mut memory.recent;
         if self.uptime() >= *sampled_at + RECENT {

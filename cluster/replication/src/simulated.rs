@@ -17,9 +17,11 @@ pub enum Mutation {
     NoEpochCheck,
     /// A standby takes over at the marker of an earlier attempt.
     AnyMarker,
-    /// A checkpoint has the rows of a fork if neither has a write after the other's watermark.
+    /// A standby treats its checkpoint as equal to a fork whenever neither has a write after the
+    /// other's watermark.
     CrossByTime,
-    /// A checkpoint has the rows of a fork if their last writes are equal, whatever their digests.
+    /// A standby treats its checkpoint as equal to a fork whenever their last writes are equal,
+    /// without comparing their digests.
     CrossByLastWrite,
     /// A switching primary accepts a fork with its marker, without checking the fork against its journals.
     UncheckedFork,

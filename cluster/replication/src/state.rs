@@ -41,7 +41,7 @@ enum Role {
 pub struct Announcement {
     pub cluster: Uuid,
     pub timeline: TimelineId,
-    /// Left out for a receiver that knows the timeline.
+    /// The sender's list of timelines. Omitted if the receiver is known to have reached `timeline`.
     pub history: Option<Vec<Timeline>>,
     pub role: ClusterRole,
     pub attempts: u64,
@@ -52,7 +52,7 @@ pub struct Announcement {
 /// The next action of a cluster towards following the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// None: the cluster is the primary.
+    /// There is nothing to do, because this cluster is the primary.
     Lead,
     /// Export the commits of the cluster's own timeline after `since`.
     Export {
@@ -60,7 +60,8 @@ pub enum Step {
         since: StreamPosition,
     },
     Seed,
-    /// `until` is the fork of a timeline that has ended.
+    /// Stream commits, starting at `from`. If that timeline has ended, `until` is its fork, where
+    /// the stream stops.
     Stream {
         from: Checkpoint,
         until: Option<Timestamp>,
@@ -85,10 +86,11 @@ pub struct Export {
     pub transactions: u64,
 }
 
-/// The last seeding. Outcomes of commits from before it are not known.
+/// Describes the last time that this cluster copied its primary's rows. The outcomes of earlier
+/// commits are unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seeded {
-    /// Rises when seeding begins.
+    /// The number of the seeding run. It is incremented when a run begins.
     pub run: u64,
     pub source_time: Timestamp,
     pub local_time: Timestamp,
@@ -147,12 +149,14 @@ impl State {
         State { history, role: Role::Primary, ..State::new_standby(cluster) }
     }
 
-    /// The first primary of a new global database, which has this cluster's rows.
+    /// The state of a detached copy: the first primary of a new global database, starting with this
+    /// cluster's rows.
     pub fn detached(&self, cluster: Uuid, start: StreamPosition) -> State {
         State { seeded: self.seeded, ..State::first_primary(cluster, start) }
     }
 
-    /// The same role in a global database that has no other cluster.
+    /// The state that a copied data directory uses under the id `cluster`. It keeps the role, but
+    /// belongs to a global database with no other clusters.
     pub fn of_copy(&self, cluster: Uuid) -> State {
         if self.is_writable() {
             return self.detached(cluster, StreamPosition::default());
@@ -164,7 +168,8 @@ impl State {
         State { checkpoint, ..self }
     }
 
-    /// Records that the checkpoint is not on the primary's history. That holds until the checkpoint changes.
+    /// Records that the checkpoint is not on the primary's history. The cluster counts as diverged
+    /// until its checkpoint changes.
     pub fn diverged(&self) -> State {
         let diverged_at = self.checkpoint.as_ref().map(|at| at.position.watermark);
         State { diverged_at, ..self.clone() }
@@ -175,8 +180,9 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster began the checkpoint's timeline and was then rolled back to before its start. The journals do
-    /// not show that if the rollback lost no commit before the start, or if the checkpoint has no heads.
+    /// Whether this cluster began the timeline of the checkpoint `at`, and was later rolled back to
+    /// before that timeline's start. Checking the journals misses such a rollback if it lost no
+    /// commit before the start, or if the checkpoint has no journal heads.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -216,7 +222,7 @@ impl State {
         self.role == Role::Primary
     }
 
-    /// The attempt that writes are stopped for.
+    /// The switchover attempt for which this primary has stopped writes, if there is one.
     pub fn marker(&self) -> Option<Attempt> {
         if let Role::Switching(attempt) = self.role { Some(attempt) } else { None }
     }
@@ -237,7 +243,8 @@ impl State {
         self.export.as_ref()
     }
 
-    /// `known` is the timeline that the receiver is known to have reached.
+    /// Builds the announcement for a peer. `known` is the latest timeline that the peer is known to
+    /// have reached.
     pub fn announce(&self, known: TimelineId) -> Announcement {
         Announcement {
             cluster: self.cluster,
@@ -258,8 +265,12 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Like all transitions, returns `None` if nothing changes. A switchover ends only with the `check` of its
-    /// [fork](State::switchover_fork), because a rolled-back primary can commit a second marker for the same attempt.
+    /// Returns the state after a peer's announcement; like all transitions, `None` if nothing
+    /// changes.
+    ///
+    /// `check` is the result of looking for the switchover's [fork](State::switchover_fork) in this
+    /// cluster's journals. A switchover does not end without it, because a rolled-back primary can
+    /// commit a second marker for the same attempt.
     pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
@@ -319,8 +330,10 @@ impl State {
         successor(&self.history, parent)
     }
 
-    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline. A watermark beyond the fork's last
-    /// write is not enough: the standby may have followed a primary that lost this write in a rollback.
+    /// Moves the checkpoint to the start of the next timeline if it has the same rows as that
+    /// timeline's fork, and repeats this for later timelines. A watermark past the fork's last
+    /// write would not prove that the rows are the same: the standby may have followed a primary
+    /// that lost that write in a rollback.
     fn cross_forks(mut self) -> State {
         let has_same_rows = |own: &Checkpoint, fork: &Checkpoint| {
             if is_mutated(Mutation::CrossByTime) {
@@ -360,7 +373,8 @@ impl State {
         }
     }
 
-    /// The commits between the checkpoints are applied in the same transaction.
+    /// Moves a standby's checkpoint from `from` to `to`. The caller must apply the commits between
+    /// them in the same transaction.
     pub fn apply(&self, from: &Checkpoint, to: &Checkpoint) -> Option<State> {
         (self.role == Role::Standby && self.checkpoint.as_ref() == Some(from))
             .then(|| self.clone().with_checkpoint(Some(to.clone())).cross_forks())

@@ -171,13 +171,14 @@ impl Store {
         Ok(reached.map_err(|_| Error::unavailable("could not obtain a snapshot: no quorum"))??)
     }
 
-    /// A position after every acknowledged commit.
+    /// Waits until local storage has applied every acknowledged commit, and returns its stream
+    /// position.
     pub async fn present(&self) -> Result<StreamPosition> {
         self.reach(self.clock.now().latest).await?;
         Ok(self.source.position())
     }
 
-    /// Whether a position lacks the journal heads that the cluster version allows.
+    /// Whether `position` has no journal heads although the cluster version supports them.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
@@ -192,8 +193,9 @@ impl Store {
             .await
     }
 
-    /// Commits the record that `decide` derives from the current one and its position, together with `changes`.
-    /// After a conflict or an unknown outcome `decide` is called again, and may then see its own result.
+    /// Commits a new record together with `changes`. `decide` computes the new record from the
+    /// current one and the current stream position. After a conflict or an unknown outcome,
+    /// `decide` is called again, and may then be passed the record that it returned before.
     pub async fn update(
         &self,
         changes: &Changes,
@@ -214,7 +216,8 @@ impl Store {
             let before = read(&*self.source.storage, position.watermark)?;
             let tau = position.watermark;
             let mut after = decide(before.as_ref(), &position)?;
-            // Heads cost a read of the journals, so only the start of a new timeline gets them.
+            // Computing the journal heads requires reading the journals, so do it only if the
+            // position becomes the start of a new timeline.
             let timeline = after.as_ref().and_then(|after| after.state.history().last());
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;

@@ -12,8 +12,8 @@ use protocol::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
-/// The greater id wins. Two ids of one epoch arise only from failovers on different sides of a
-/// partition.
+/// Identifies a timeline. Clusters follow the timeline with the greatest id. Two ids have the same
+/// epoch only after failovers on different sides of a network partition.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -44,8 +44,8 @@ pub struct Attempt {
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// The timestamp of the last replicated write, switchover marker or snapshot; zero at the start of a timeline. No
-    /// replicated row was written between it and the position.
+    /// The timestamp of the last replicated write, switchover marker or snapshot; zero at the start
+    /// of a timeline. No replicated row was written between this timestamp and `position`.
     pub last_write: Timestamp,
     /// Set if writes were stopped for a switchover at the position.
     pub marker: Option<Attempt>,
@@ -85,14 +85,17 @@ impl Checkpoint {
         self.write_digest = self.position.heads.digest();
     }
 
-    /// Whether this and `other`, of the same timeline, are known to have the same rows. Equal last writes alone do not prove
-    /// that: after a rollback, a primary may have lost an earlier write of another journal, or begun the timeline again.
+    /// Whether this checkpoint and `other`, which must be of the same timeline, are known to have
+    /// the same rows. Their digests are compared as well as their last writes, because after a
+    /// rollback a primary may have lost an earlier write in another journal, or begun the timeline
+    /// again.
     pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
         let digests = self.write_digest.zip(other.write_digest);
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)
     }
 
-    /// Whether this has a write that `other`, of the same timeline, may lack.
+    /// Whether this checkpoint includes a write that `other` may lack. Both must be of the same
+    /// timeline.
     pub fn is_ahead_of(&self, other: &Checkpoint) -> bool {
         self.last_write > other.position.watermark
     }

@@ -63,7 +63,8 @@ pub struct Description {
 }
 
 impl Description {
-    /// Fails unless this binary can be one more standby.
+    /// Fails if the global database has no room for another standby, or its cluster version is
+    /// incompatible with this binary.
     pub fn check_admits(&self) -> Result<()> {
         check_versions(self.version, ClusterVersion::LATEST)?;
         if self.clusters.len() > MAX_STANDBYS { Err(too_many_standbys()) } else { Ok(()) }
@@ -164,7 +165,7 @@ impl Inbox {
         Inbox { receiver, partial: Vec::new(), timeout }
     }
 
-    /// Cancel safe.
+    /// Receives the next message. Cancel safe: dropping the future loses no data.
     pub async fn next(&mut self) -> Result<Message> {
         loop {
             let piece = tokio::time::timeout(self.timeout, self.receiver.next()).await;

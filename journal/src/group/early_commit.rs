@@ -52,12 +52,13 @@ struct SyncState {
     leader: Option<Synced>,
     /// The last entry that this node has received from a leader and synced.
     own: Option<LogId>,
-    /// The highest commit position that was passed to the local Raft group.
+    /// The last entry that has been reported to the local Raft group as committed.
     reported: Option<EntryId>,
 }
 
 impl SyncState {
-    /// Returns the common prefix if it has grown since the last call.
+    /// Returns the last entry that both this node and the leader have synced, if it has advanced
+    /// since the last call.
     fn next_commit(&mut self) -> Option<Synced> {
         let common_prefix = self.common_prefix()?;
         let last = Some(entry_id(&common_prefix.last));

@@ -18,7 +18,8 @@ use tokio::sync::Notify;
 
 use super::network::{GroupResponse, TransportError};
 
-/// A later response is ignored. This also bounds the number of heartbeats in flight.
+/// A heartbeat response that takes longer than this is ignored. The timeout also bounds the number
+/// of heartbeats in flight.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 type RpcResult = Result<GroupResponse, TransportError>;

@@ -180,8 +180,8 @@ impl TrimPoints {
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         match self.states.back_mut() {
-            // Only Raft's own entries were applied since this trim point. They are never delivered,
-            // so it can move past them.
+            // Only Raft's own entries (blank and membership entries) were applied since this trim
+            // point. They are never delivered to the sink, so advance the trim point past them.
             Some(point) if point.position == state.position => {
                 point.clone_from(state);
                 return;
@@ -291,7 +291,7 @@ impl StateMachine {
         }
     }
 
-    /// The position of the durable snapshot, up to which nothing can be delivered again. Valid only
+    /// The position of the durable snapshot. Entries up to it cannot be delivered again. Valid only
     /// before [`StateMachine::replay`].
     pub fn trimmed(&self) -> Position {
         self.state.position

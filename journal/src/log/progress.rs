@@ -46,8 +46,8 @@ impl Log {
                 return;
             }
             if space.spare.is_some() {
-                // The failed allocation was an oversized segment for one entry, which has been
-                // rejected.
+                // A normal spare exists, so the allocation that failed was for an oversized entry.
+                // That entry has been rejected, so there is nothing to retry.
                 space.last_error = None;
                 return;
             }

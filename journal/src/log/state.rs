@@ -172,7 +172,7 @@ pub(crate) struct Placed {
 pub(crate) struct Cache {
     pub bytes: u64,
     pub order: VecDeque<(u32, u64, u64)>,
-    /// An upper bound on the elements of `order` whose entries were truncated or purged.
+    /// An upper bound on the number of elements in `order` whose entries were truncated or purged.
     stale: usize,
 }
 

@@ -19,7 +19,8 @@ const SWEEP_INTERVAL_NANOS: u64 = 3_600 * 1_000_000_000;
 type RowSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
 
 impl Archiver {
-    /// Runs one job. Returns `false` if there is nothing to do now. `cutoff` is from [`crate::ExpiryClock`].
+    /// Runs one maintenance job. Returns `false` if there is nothing to do now. Data before
+    /// `cutoff`, which comes from [`crate::ExpiryClock`], may expire.
     pub fn maintain(&self, cutoff: Timestamp) -> Result<bool> {
         let mut swept_at = self.swept_at.lock();
         let manifest = self.archive.manifest();
@@ -45,23 +46,26 @@ impl Archiver {
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
-        // The sweep's edit also settles whether the failed job's edit took effect.
+        // After a failure, make the next call sweep. The sweep commits a manifest edit, which also
+        // settles whether the failed job's edit took effect.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 
-    /// Whether a job has failed and none has succeeded since. The sweep after a failure does not count.
+    /// Whether the last maintenance job failed. A successful sweep of orphaned files does not reset
+    /// this.
     pub fn has_failed_job(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Deletes orphaned layer files. It first begins a new epoch while no layer is in flight, so
-    /// that no edit can refer to them later.
+    /// Deletes layer files that the manifest does not list. It first begins a new epoch while no
+    /// layer is being uploaded, so that no later edit can refer to the deleted files.
     fn sweep(&self) -> Result<()> {
         let shipping = self.stream.lock();
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
         drop(shipping);
-        // After damage, keep the files of earlier archivers: a lost edit may refer to them.
+        // If damage was recorded, keep the files of earlier archivers, because a lost manifest edit
+        // may refer to them.
         let first = manifest.damaged_until().map_or(0, |_| self.archive.epoch_at_open() + 1);
         let is_orphan = |id: LayerId| {
             (first..manifest.epoch()).contains(&id.epoch) && !manifest.layers().contains_key(&id)
@@ -71,13 +75,14 @@ impl Archiver {
         store.delete(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())
     }
 
-    /// Records damage that a job has found, which schedules a snapshot from storage. Other errors
-    /// are returned.
+    /// If `error` reports damaged data, records the damage in the manifest, which schedules a new
+    /// snapshot from the cluster's storage. Returns any other error.
     fn report_damage(&self, error: Error, until: Timestamp) -> Result<()> {
         if !error.is_damage() {
             return Err(error);
         }
-        // A successor may have deleted the input.
+        // Check that this is still the archiver. If it was replaced, the new archiver may have
+        // deleted the job's input, which is not damage.
         self.archive.refresh()?.check_writer(self.writer)?;
         tracing::error!(%error, "some times cannot be restored; run quorate backup verify");
         self.archive.commit(&Edit::ReportDamage { until })
@@ -111,8 +116,9 @@ impl Archiver {
         self.update(Update::AddLayer(Arc::new(writer.finish()?)))
     }
 
-    /// Keeps the log after `busy_until` compact while a long job runs. Only small merges interrupt
-    /// the job, so it still finishes.
+    /// Called between the output files of a long job. Merges the log layers that were added after
+    /// `busy_until`, so that they do not pile up. Only small layers are merged, so the long job
+    /// still finishes.
     fn between_files(&self, busy_until: Timestamp) -> Result<()> {
         self.epoch()?;
         let manifest = self.archive.manifest();
@@ -138,7 +144,8 @@ impl Archiver {
         let mut input = Merge::new(cursors.collect::<Result<_>>()?, Direction::Ascending);
         let mut writer =
             self.new_layer(LayerKind::Log { level: level(&layers[0]).saturating_add(1) }, range)?;
-        // Records are cumulative within their layer. `base` is the key's change in all earlier input layers.
+        // A record holds its key's net change since the start of its layer. `base` is the current
+        // key's net change over all earlier input layers.
         let (mut base, mut change) = (Change::default(), Change::default());
         let (mut key, mut previous_layer) = (Vec::new(), 0);
         while let Some((layer, record)) = input.peek() {

@@ -11,7 +11,7 @@ const PROBES: u64 = 4;
 #[derive(Serialize, Deserialize)]
 pub struct Bloom(Bytes);
 
-/// Byte offsets and bit masks.
+/// The filter bits for a key's hash, each as a byte offset and a bit mask.
 fn probes(hash: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
     (0..PROBES).map(move |probe| {
         let mixed = hash.wrapping_add(probe.wrapping_mul(hash.rotate_left(32)));

@@ -125,7 +125,8 @@ impl Cursor {
         }
     }
 
-    /// Roughly how many of the layer's stored bytes an ascending cursor has not passed.
+    /// The approximate number of stored bytes that an ascending cursor has yet to read from its
+    /// layer.
     pub fn bytes_left(&self) -> u64 {
         let blocks =
             self.file.iter().flat_map(|(_, index)| &index.blocks[self.blocks_left.clone()]);

@@ -9,7 +9,7 @@ use crate::error::Result;
 
 pub struct Merge {
     cursors: Vec<Cursor>,
-    /// The cursors that have a record, the next one first.
+    /// The indexes of the cursors that are not exhausted, sorted by their current records.
     order: Vec<usize>,
     direction: Direction,
 }

@@ -25,7 +25,8 @@ impl<K, V> quick_cache::Weighter<K, (V, usize)> for BySize {
 
 type SizedCache<K, V> = quick_cache::sync::Cache<K, (Arc<V>, usize), BySize>;
 
-/// Indexes and blocks of readers that share one timestamp.
+/// A cache of decoded file indexes and blocks. All readers that share it must read at the same
+/// timestamp.
 pub struct Cache {
     indexes: SizedCache<(LayerId, usize), FileIndex>,
     blocks: SizedCache<(LayerId, usize, usize), Block>,
@@ -100,7 +101,8 @@ impl LayerReader {
         }
     }
 
-    /// Whether one request for the whole file is better than one for its index and one for its blocks.
+    /// Whether to download the whole file in one request, instead of its index and its blocks
+    /// separately.
     pub(super) fn reads_whole(&self, file: usize) -> bool {
         self.cache.is_none() && self.layer.files[file].end <= SMALL_FILE_BYTES
     }
@@ -109,7 +111,8 @@ impl LayerReader {
         self.index_from(file, |range| self.fetch(file, range))
     }
 
-    /// `fetch` gets the index's frame if it is needed.
+    /// Returns a file's decoded index. On a cache miss, calls `fetch` with the byte range to
+    /// download.
     pub(super) fn index_from(
         &self,
         file: usize,
@@ -133,7 +136,7 @@ impl LayerReader {
         })
     }
 
-    /// `fetch` gets the block's frame if it is needed.
+    /// Returns a decoded block. On a cache miss, calls `fetch` with the byte range to download.
     pub(super) fn block(
         &self,
         file: usize,
@@ -189,7 +192,8 @@ impl LayerReader {
         Ok(slots)
     }
 
-    /// The encoded change of one key. The reader must have a timestamp.
+    /// Looks up the encoded change of one key. Panics unless the reader was created with a
+    /// timestamp to read at.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let wanted = (key, self.as_of.expect("point reads are as of a timestamp"));
         let find = |extents: &[Extent]| {

@@ -110,9 +110,9 @@ impl<'a> LayerWriter<'a> {
         self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
-            // The name is unique, so the object should be from an earlier attempt of this request.
-            // Verify that. If it is missing, no data is lost, because no edit refers to the file
-            // yet.
+            // File names are unique, so an existing object should come from an earlier attempt of
+            // this upload. Check that it exists. If it does not, report an outage and not damage,
+            // because the manifest does not refer to the file yet.
             self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
                 Error::Missing(_) => {
                     Error::Unavailable(format!("the store refuses to create {name}"))

@@ -14,12 +14,12 @@ use crate::stream::StreamPosition;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Edit {
-    /// Makes `writer` the archiver, unless another has claimed this epoch.
+    /// Makes `writer` the archiver, unless another writer has already claimed `epoch`.
     Claim {
         writer: Uuid,
         epoch: u64,
     },
-    /// Accepted from the archiver only.
+    /// A change that only the current archiver may make.
     Update {
         writer: Uuid,
         update: Update,
@@ -32,7 +32,8 @@ pub enum Edit {
     Unpin {
         name: String,
     },
-    /// Asks for a snapshot that does not depend on the layers up to `until`.
+    /// Records that layers up to `until` may be damaged, which makes the archiver take a new
+    /// snapshot from the cluster's storage.
     ReportDamage {
         until: Timestamp,
     },
@@ -41,11 +42,12 @@ pub enum Edit {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Update {
     Describe(ClusterShape),
-    /// From the tip on, timestamps are this far ahead of the time of day.
+    /// Records how far commit timestamps are ahead of wall time, from the archive's current end
+    /// onwards.
     SetClockOffset {
         nanos: u64,
     },
-    /// Begins a span.
+    /// Begins a span, which is a time range without missing commits, at this stream position.
     Begin(StreamPosition),
     /// Extends the last span, with a layer if there were commits.
     Append {
@@ -55,7 +57,7 @@ pub enum Update {
     },
     /// Adds a snapshot, or replaces the log layers that a merged one covers.
     AddLayer(Arc<Layer>),
-    /// Removes the times before `cutoff` from the window.
+    /// Gives up the ability to restore times before `cutoff`.
     Expire {
         cutoff: Timestamp,
     },
@@ -137,7 +139,8 @@ impl Manifest {
     }
 
     fn register(&mut self, layer: &Arc<Layer>) -> Result<()> {
-        // A sweep may have deleted the files of an earlier epoch.
+        // Reject a layer of an earlier epoch, because its files may already have been deleted as
+        // orphans.
         require(layer.id.epoch == self.epoch)?;
         self.layers.insert(layer.id, layer.clone());
         Ok(())
@@ -169,7 +172,8 @@ impl Manifest {
         require(self.windows().last().is_some_and(|window| cutoff <= window.1))?;
         self.cutoff = self.cutoff.max(cutoff);
         let first = self.windows()[0].0;
-        // The window's first instant needs the last snapshot before it.
+        // Keep the last snapshot at or before the earliest restorable time, because restoring that
+        // time starts from it.
         let base = self
             .snapshots()
             .rfind(|snapshot| snapshot.to <= first)

@@ -19,7 +19,8 @@ use crate::error::{Error, Result};
 use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
 
-/// Edits between checkpoints: more as the manifest grows, which keeps the cost per edit flat.
+/// The bounds on the number of edits between checkpoints. The number grows with the manifest's
+/// size, which keeps the checkpoint cost per edit constant.
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
 const FILES_PER_EDIT: usize = 64;
@@ -30,7 +31,7 @@ fn contended() -> Error {
     Error::Unavailable("the manifest keeps changing".to_owned())
 }
 
-/// An edit without effect: no pin has the empty name.
+/// An edit that changes nothing: it removes the pin with the empty name, which never exists.
 fn empty_edit() -> Edit {
     Edit::Unpin { name: String::new() }
 }
@@ -38,9 +39,9 @@ fn empty_edit() -> Edit {
 /// How far a log has been read or written.
 #[derive(Clone, Copy, Default)]
 pub struct LogEnd {
-    /// The last edit in the manifest.
+    /// The number of the last edit applied to the manifest.
     pub(super) number: u64,
-    /// The newest checkpoint.
+    /// The number of the newest checkpoint.
     checkpoint: Option<u64>,
 }
 
@@ -48,7 +49,8 @@ pub struct ManifestLog {
     objects: Arc<Objects>,
     manifest: Arc<Manifest>,
     end: LogEnd,
-    /// The edit that the next one will contain a copy of. `None` if it is only in a checkpoint.
+    /// The last edit, of which the next edit will contain a copy. `None` if its effect was loaded
+    /// from a checkpoint.
     last_edit: Option<Edit>,
 }
 
@@ -86,7 +88,9 @@ impl ManifestLog {
         self.end
     }
 
-    /// Adopts `manifest` as the state after `edit`, which has `number`, or reloads and returns `false`.
+    /// Adopts `manifest` as the state after edit `number`, and remembers `edit` as the last edit.
+    /// If another writer has added a checkpoint meanwhile, reloads the manifest instead and returns
+    /// `false`.
     fn confirm(
         &mut self,
         manifest: Arc<Manifest>,
@@ -97,8 +101,8 @@ impl ManifestLog {
         if newest > self.end.checkpoint {
             return self.reload().map(|()| false);
         }
-        // A checkpoint was lost. Unless the whole archive was replaced, keep the manifest in
-        // memory, from which it will be repaired.
+        // The newest checkpoint has disappeared. Fail if the whole archive was replaced. Otherwise
+        // keep the in-memory manifest, from which the scrubber will rewrite the checkpoint.
         if newest < self.end.checkpoint {
             self.objects.check_identity()?;
         }
@@ -122,7 +126,8 @@ impl ManifestLog {
                     return self.confirm(manifest, number, last_edit).map(drop);
                 }
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // The edit is a stalled writer's or is damaged. A reload handles both.
+                // The edit is damaged, or a stalled writer has recreated it after its number was
+                // deleted. Reloading handles both cases.
                 Err(_) => return self.reload(),
             }
         }
@@ -136,10 +141,11 @@ impl ManifestLog {
         }
     }
 
-    /// Makes an edit durable and returns the layers that it has freed.
+    /// Makes an edit durable and returns the layers that are no longer referenced.
     ///
-    /// After a loss only a claim is accepted, which makes the loss final. Until then a running archiver, which has the
-    /// whole manifest in memory, or an operator with a copy of the object can still undo it.
+    /// If an earlier edit has been lost, only an `Edit::Claim` is accepted, and it makes the loss
+    /// permanent. Until then the lost edit can still be recovered: by a running archiver, which has
+    /// the whole manifest in memory, or by an operator with a copy of the object.
     pub fn commit(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         for attempt in 0..ATTEMPTS {
             let (mut next, number) = (Manifest::clone(&self.manifest), self.end.number + 1);
@@ -165,7 +171,7 @@ impl ManifestLog {
                     }
                     if let Some(cause) = loss {
                         tracing::error!(%cause, "the backup continues without a part of its manifest");
-                        // Readers cannot pass the lost edit without this checkpoint.
+                        // Write a checkpoint now, because readers cannot replay past the lost edit.
                         self.checkpoint().inspect_err(|_| drop(self.reload()))?;
                     } else if let Err(error) = self.checkpoint_if_due() {
                         tracing::warn!(%error, "could not checkpoint the archive's manifest");
@@ -214,8 +220,9 @@ impl ManifestLog {
         )
     }
 
-    /// Reads the log again, including the objects that loading does not need. The log must reach
-    /// `known`. Returns the first damage, and roughly the number of objects.
+    /// Checks the stored edits and checkpoints, including the redundant ones that loading skips. It
+    /// also counts as damage if the stored log ends before `known`. Returns the first damage found,
+    /// and the approximate number of objects.
     pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {
@@ -230,7 +237,8 @@ impl ManifestLog {
             let reads = map_concurrently(store, &spare, |name| {
                 separate_damage(objects.read(name).map(drop))
             })?;
-            // Edits are first deleted when there are two checkpoints to keep.
+            // No edit is deleted until two checkpoints exist. So if the first edits are gone and
+            // there is only one checkpoint, another one was lost.
             let first_edit = numbers(store, EDITS)?.first().copied().unwrap_or(0);
             if numbers(store, CHECKPOINTS)?.pop() != stored.end.checkpoint {
                 continue;

@@ -1,7 +1,9 @@
-//! Gives each named snapshot and clone an object of its own, so that it needs no edit and no checkpoint.
+//! Stores the pin of each named snapshot and clone in an object of its own, so that it stays
+//! restorable even if manifest edits and checkpoints are lost.
 //!
-//! The object is a manifest with that pin alone, and the number of the last edit when it was written, which is after the
-//! pin's edit. It is read only if an edit is lost or the manifest lacks the pin.
+//! The object holds a manifest with only that pin, and the number of the last edit at the time of
+//! writing. It is written after the edit that creates the pin, and is read only if an edit is lost
+//! or the manifest lacks the pin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use crate::error::{Error, Result};
 
 const FOLDER: &str = "pins";
 
-/// A name can be used again, for another time.
+/// The name of a pin's object. It includes the timestamp, because a pin name can be reused for
+/// another timestamp.
 fn object_name(name: &str, pin: &Pin) -> String {
     format!("{FOLDER}/{:020}-{name}", pin.at.0)
 }
@@ -32,7 +35,8 @@ pub fn list(objects: &Objects) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Writes a pin's object. Returns `false` for a pin that gets none.
+/// Writes a pin's object. Returns `false` without writing for a restore pin, for an unknown pin,
+/// and before cluster version 3.
 pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) -> Result<bool> {
     let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
         return Ok(false);
@@ -64,8 +68,8 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// The highest edit number recorded in the objects of pins that `manifest` lacks, or 0. That edit
-/// must have existed.
+/// Reads the objects of pins that are not in `manifest`, and returns the highest edit number that
+/// they record, or 0. An edit with that number must once have existed.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();
@@ -79,7 +83,7 @@ pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Re
     Ok(last)
 }
 
-/// The damaged ones among the `listed` objects.
+/// Reads the `listed` pin objects, and returns the name and error of each damaged one.
 pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, Error)>> {
     let mut found = Vec::new();
     for name in listed {
@@ -90,7 +94,8 @@ pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, 
     Ok(found)
 }
 
-/// Makes the objects match `manifest`, which was read after they were `listed`. Returns the damage that it has repaired.
+/// Deletes and writes pin objects until they match the pins in `manifest`. `manifest` must have
+/// been read after the listing `listed` was made. Returns the first damage that was repaired.
 pub fn reconcile(
     objects: &Objects,
     manifest: &Manifest,

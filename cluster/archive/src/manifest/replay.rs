@@ -35,7 +35,8 @@ pub(super) fn numbers(store: &dyn Store, folder: &str) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// Moves damage into the inner result. Any other error says nothing about the object.
+/// Returns an error about a damaged or missing object as `Ok(Err(_))`. Other errors, such as an
+/// outage, say nothing about the object and stay in the outer `Err`.
 pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
     match read {
         Err(error) if !error.is_damage() => Err(error),
@@ -82,8 +83,8 @@ fn read_edits(
         match read {
             Ok((edit, copy)) => {
                 edits.insert(number, edit);
-                // Prefer the copy: this edit builds on it, even if another writer has reused the
-                // number of a lost edit.
+                // Each edit contains a copy of its predecessor. Prefer that copy to the stored
+                // predecessor, because a lost edit's number may have been reused by another writer.
                 edits.extend(copy.filter(|_| number - 1 > base).map(|copy| (number - 1, copy)));
             }
             Err(error) => drop(errors.insert(number, error)),
@@ -92,7 +93,8 @@ fn read_edits(
     Ok((edits, errors))
 }
 
-/// The numbers of the edits. One listing can miss an edit that is created meanwhile, and yet show its successor.
+/// Lists the numbers of the stored edits. A listing can miss a concurrently created edit and still
+/// include the next one, so a listing with a gap is repeated once.
 fn list_edits(store: &dyn Store, base: u64) -> Result<Vec<u64>> {
     let mut listed = numbers(store, EDITS)?;
     let last = listed.last().copied().unwrap_or(0);
@@ -105,13 +107,14 @@ fn list_edits(store: &dyn Store, base: u64) -> Result<Vec<u64>> {
 
 pub(super) struct Replayed {
     pub manifest: Manifest,
-    /// The highest number in use.
+    /// The highest number of any stored edit or checkpoint.
     pub number: u64,
-    /// The edit of that number, if it was read.
+    /// The edit with `number`, if it was read.
     pub last_edit: Option<Edit>,
 }
 
-/// The result is valid only if no checkpoint has been added to `checkpoints` meanwhile.
+/// Rebuilds the manifest from the newest readable checkpoint and the edits after it. The caller
+/// must discard the result if a new checkpoint has appeared since `checkpoints` was listed.
 pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed> {
     let store = objects.store();
     let (mut base, mut manifest, mut bad_checkpoint) = (0, Manifest::default(), None);
@@ -136,10 +139,12 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
         }
         next += 1;
     }
-    // The edit of the newest checkpoint is never deleted, and no layer precedes the first edit.
+    // Detect that the last edits were deleted. The edit with the newest checkpoint's number is
+    // always kept, and layer files cannot exist before the first edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // A pin's object follows its edit, which may have been made since the first listing.
+    // A pin object that records a later edit than the last one listed means that the edit was lost,
+    // unless it was created after the listing. So list the edits again to be sure.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

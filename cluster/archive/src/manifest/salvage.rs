@@ -20,7 +20,7 @@ use crate::layer::Layer;
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
     pub cause: Error,
-    /// `None` if other objects had the same contents.
+    /// `None` if nothing was lost, because a redundant copy replaced the damaged object.
     pub loss: Option<Loss>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Loss {
 }
 
 impl Manifest {
-    /// Applies the parts that are still valid of an edit after a lost one.
+    /// Applies an edit that follows a lost edit, as far as it is still valid.
     pub(super) fn salvage(&mut self, edit: &Edit) {
         match edit {
             Edit::Claim { writer, epoch } => {
@@ -44,7 +44,8 @@ impl Manifest {
                 self.salvage_update(update);
             }
             Edit::Pin { name, at, .. } => {
-                // The lost edit may have freed the name.
+                // The lost edit may have removed an older pin with the same name, so remove it
+                // here.
                 self.pins.retain(|other, pin| other != name || pin.at == *at);
                 let _ = self.apply(edit);
             }
@@ -53,7 +54,8 @@ impl Manifest {
     }
 
     fn salvage_update(&mut self, update: &Update) {
-        // The edit was valid when it was made, so its layer is of the epoch of that time.
+        // The lost edit may have begun a new epoch. This edit was valid when it was made, so take
+        // the epoch from its layer.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }
@@ -61,8 +63,8 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // An append whose tip equals the current one counts as a repetition, so make the two
-            // differ.
+            // An append that ends at the current tip is ignored as a duplicate. Move the tip's
+            // watermark back to `from`, so that this append is applied.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }

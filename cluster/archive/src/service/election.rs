@@ -9,14 +9,16 @@ use crate::archiver::OnGap;
 
 const SILENCE: Duration = Duration::from_secs(2);
 const STAGGER: Duration = Duration::from_secs(1);
-/// Candidates beyond this rank all try at the same time.
+/// Candidates wait in the order of their ids before they claim the archive. All those with at least
+/// this many candidates ahead of them wait equally long.
 const MAX_RANK: usize = 4;
-/// A node whose journals are trimmed waits this long for another node before it accepts a gap.
+/// A node whose journals were trimmed past the archive's end waits this long for another node to
+/// take over, before it continues the archive with a gap.
 const GAP_DELAY: Duration = Duration::from_secs(15);
-/// An archiver whose request hangs for this long lets another try.
+/// An archiver whose request has hung for this long lets another node take over.
 const STALL: Duration = Duration::from_secs(60);
 
-/// Times are readings of a monotonic clock.
+/// One node's state in the election of the archiver. Times are readings of a monotonic clock.
 #[derive(Debug, Default)]
 pub struct Election {
     progress_at: Duration,
@@ -29,17 +31,18 @@ impl Election {
         Election { progress_at: now, ..Election::default() }
     }
 
-    /// The archiver, this node or another, is working.
+    /// Records that the archiver has made progress, whether it runs on this node or another.
     pub fn saw_progress(&mut self, now: Duration) {
         *self = Election::new(now);
     }
 
-    /// This node has set a new destination, which has no archiver yet.
+    /// Makes this node claim the archive without waiting. Called when it has set a new archive
+    /// location, which has no archiver yet.
     pub fn volunteer(&mut self) {
         self.has_volunteered = true;
     }
 
-    /// This node's journals do not reach back to the archive's tip.
+    /// Records that this node's journals were trimmed past the archive's end.
     pub fn found_trimmed(&mut self, now: Duration) {
         self.trimmed_since.get_or_insert(now);
     }

@@ -46,8 +46,8 @@ pub struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// The part of this change that differs from `earlier`. A new location keeps the key that is
-    /// given with it.
+    /// The settings of this change that differ from `earlier`. If the location differs, the key
+    /// file is included even if it is the same.
     pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
         let location = self.location.clone().filter(|_| self.location != earlier.location);
         SettingsChange {
@@ -64,7 +64,7 @@ impl SettingsChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// New whenever the destination is set.
+    /// A new id is generated each time the destination is set.
     id: Uuid,
     set_by: u32,
     pub location: Location,
@@ -75,7 +75,7 @@ pub struct Destination {
 pub struct Settings {
     pub destination: Option<Destination>,
     retention: Option<Duration>,
-    /// The last destination whose archive is known to have existed.
+    /// The id of the last destination at which the archive is known to have been created.
     created: Option<Uuid>,
 }
 
@@ -122,14 +122,16 @@ impl Settings {
         self.destination.as_ref().filter(|destination| self.created != Some(destination.id))
     }
 
-    /// Whether a node may create the archive. It is created only once, or a node that does not
-    /// share the directory would start a second archive.
+    /// Whether `node` may create the archive. It is created only once per destination, and a
+    /// directory only by the node that set it. Otherwise a node that does not share the directory
+    /// would start a second archive.
     pub fn may_create(&self, node: u32) -> bool {
         self.pending()
             .is_some_and(|new| new.set_by == node || matches!(new.location, Location::S3(_)))
     }
 
-    /// The write that records that the archive exists, unless that is known.
+    /// Returns the write that records that the archive has been created; `None` if that is already
+    /// recorded.
     pub fn mark_created(&self) -> Option<Write> {
         self.pending().map(|new| write_row(CREATED, Some(new.id)))
     }

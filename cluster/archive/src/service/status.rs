@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::{Location, Summary, WallTime};
 
-/// An older latest restorable time counts as lagging.
+/// Backup is reported as lagging if the archive is more than this far behind the present.
 const LAG_LIMIT_SECONDS: f64 = 10.0;
 
 pub const OVER_BUDGET: &str = "unarchived commits exceed --max-journal-retention or the free disk space; the backup will have a gap";
@@ -49,9 +49,9 @@ pub struct Status {
     pub state: Health,
     pub archive: Option<Location>,
     pub retention_seconds: u64,
-    /// The node that archives, or did last.
+    /// The node that is the archiver, or was the last one.
     pub archiver: Option<u32>,
-    /// The age of the latest time up to which every commit is archived.
+    /// The seconds since the latest time up to which every commit is archived.
     pub lag_seconds: Option<f64>,
     /// Nothing was committed between the latest restorable time and this one.
     pub unchanged_until: Option<WallTime>,

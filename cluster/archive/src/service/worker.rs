@@ -14,9 +14,11 @@ use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tun
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Without commits, the archiver checks this often whether the window must be extended.
 const IDLE_NANOS: u64 = 2_500_000_000;
-/// Without commits, one is made this often. It lets the journals be trimmed, and keeps the tip's last commit recent.
+/// In an idle cluster the archiver makes a heartbeat commit this often. That lets the journals be
+/// trimmed, and keeps the last archived commit recent.
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
-/// How often a candidate checks that it could take over, and how often after a failure.
+/// How often a node that is not the archiver checks that it could open the archive. The next two
+/// constants apply instead for S3 and after a failed check.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
 const S3_PROBE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const PROBE_RETRY: Duration = Duration::from_secs(5);
@@ -99,18 +101,20 @@ fn conclude(service: &BackupService, settings: &Settings, error: Option<&Error>)
     service.wake_maintenance.notify_waiters();
 }
 
-/// Like [`ship`], returns whether more is waiting.
+/// Makes this node the archiver and archives the first batch. Returns whether more commits are
+/// waiting, as [`ship`] does.
 async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap) -> Result<bool> {
     let archive = service.open(settings).await?;
-    // Only a node with a quorum may fence another.
+    // Confirm that this node has a quorum before it displaces the current archiver.
     service.reach_now().await?;
     let source = service.config.source.clone();
     let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
     let claimed =
         blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
     if matches!(claimed, Err(Error::NotReady(_))) {
-        // A new commit lets the next attempt distinguish a copy from a node that lags, before the
-        // copy's journals grow past the tip.
+        // This node is behind the archive's end: it either lags or is a copy of the cluster. A new
+        // commit lets the next attempt tell which, before a copy's journals have grown past the
+        // archived positions.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -119,7 +123,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if let Some(write) = settings.mark_created() {
         service.commit(vec![write]).await?;
     } else {
-        // Gives the tip a last commit that a copy of this cluster lacks.
+        // Make a commit, so that the archive ends with one that no existing copy of this cluster
+        // has.
         service.commit_heartbeat().await;
     }
     {
@@ -127,7 +132,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         if state.settings.destination != settings.destination {
             return Ok(false);
         }
-        // Reports begin now. On a slow link another node would otherwise take over during the first upload.
+        // Setting `state.archiver` starts the progress reports. Do so before the first upload, or
+        // on a slow link another node would take over during it.
         tracing::info!(archive = %archiver.archive(), "this node archives");
         state.archiver = Some(archiver.clone());
     }
@@ -210,8 +216,8 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Do not back off during an outage, when attempts fail at once. Other failed
-                // attempts may upload a lot first.
+                // Back off only while the store is reachable, because a failed job may then have
+                // uploaded a lot of data. During an outage, attempts fail at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

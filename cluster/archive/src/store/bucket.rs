@@ -20,10 +20,12 @@ use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
 const S3_CONCURRENCY: usize = 16;
-/// The approximate size of one request of a listing or a deletion.
+/// The assumed size of one page of a listing or one batch of deletions, from which the request's
+/// timeout is computed.
 const BATCH_BYTES: u64 = 512 << 10;
 
-/// Requests have their own runtime, so a caller may block a thread of any other.
+/// Requests run on a dedicated tokio runtime, so a caller can block on one from a thread of any
+/// other runtime without a deadlock.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).thread_name("archive-io").enable_all().build()
 });
@@ -32,7 +34,7 @@ pub struct Bucket {
     client: Arc<dyn ObjectStore>,
     prefix: Path,
     location: Location,
-    /// `None` for a directory.
+    /// The timeouts and retries of S3 requests; `None` if the store is a directory.
     requests: Option<Arc<Requests>>,
 }
 
@@ -83,7 +85,8 @@ impl Bucket {
         (self.client.clone(), self.path(name), self.requests.clone().expect("the bucket is on S3"))
     }
 
-    /// An unmounted or moved directory is an outage. It must not read as damage, nor be recreated by a write.
+    /// Fails if the archive's directory is unmounted or was moved. That is an outage: reads must
+    /// not report it as damage, and writes must not recreate the directory.
     fn check_mounted(&self, name: &str) -> Result<()> {
         match &self.location {
             Location::Directory(root) if name != HEADER => self.header_file(root).map(drop),

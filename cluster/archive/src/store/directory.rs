@@ -16,8 +16,8 @@ use crate::envelope::{HEADER, HEADER_COPY};
 const FOLDERS: [&str; 5] = ["layers", "edits", "checkpoints", "pins", "clock"];
 const OTHERS: u32 = 0o007;
 
-/// Best effort: only root can change a file's owner, and some file systems have neither owners nor
-/// modes.
+/// Gives `file` the owner of `model` and the permissions `mode`. Errors are ignored: only root can
+/// change a file's owner, and some file systems have neither owners nor modes.
 fn copy_access(file: &File, model: &Metadata, mode: u32) {
     let _ = fchown(file, Some(model.uid()), Some(model.gid()))
         .or_else(|_| fchown(file, None, Some(model.gid())));
@@ -35,13 +35,14 @@ fn create_folder(root: &Path, folder: &Path, header: &Metadata) -> io::Result<()
     File::open(root)?.sync_all()
 }
 
-/// Creates the header of a new archive, for its owner only, and the root if there is none.
+/// Creates the header file of a new archive, accessible only to its owner. Also creates the root
+/// directory if it is missing.
 pub fn create_first(root: &Path, name: &str, bytes: &[u8]) -> io::Result<bool> {
     let missing: Vec<&Path> = root.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(root)?;
     for parent in missing.iter().filter_map(|folder| folder.parent()) {
         match File::open(parent) {
-            // A folder may be writable without being readable.
+            // Skip the fsync of a parent directory that is writable but not readable.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
             opened => opened?.sync_all()?,
         }
@@ -49,8 +50,9 @@ pub fn create_first(root: &Path, name: &str, bytes: &[u8]) -> io::Result<bool> {
     create(root, name, bytes, None)
 }
 
-/// Gives a staged file its final name, unless that is taken. NFS supports only hard links for this,
-/// and SMB and FAT only a rename.
+/// Gives a temporary file its final name, unless a file with that name exists. Tries a hard link,
+/// which is the only way on NFS, and then a non-replacing rename, which is the only way on SMB and
+/// FAT.
 fn publish(
     staged: &Path,
     path: &Path,
@@ -89,7 +91,8 @@ pub fn create(
     drop(file);
     let linked =
         written.and_then(|()| publish(&staged, &path, |from, to| std::fs::hard_link(from, to)));
-    // If this fails, the file is deleted later like that of an interrupted upload.
+    // If the temporary file cannot be removed, it is deleted later with the leftovers of
+    // interrupted uploads.
     let _ = std::fs::remove_file(&staged);
     match linked {
         Ok(()) => File::open(folder)?.sync_all().map(|()| true),

@@ -26,7 +26,7 @@ pub enum Location {
     S3(Url),
 }
 
-/// Does not quote the URL, which may have been refused for containing a secret.
+/// The error for an invalid URL. It does not quote the URL, which may contain a secret.
 fn invalid(reason: impl fmt::Display) -> Error {
     Error::Invalid(format!("invalid archive URL: {reason}"))
 }
@@ -132,7 +132,8 @@ impl Location {
     }
 }
 
-/// The client's limit for a whole request, `AWS_TIMEOUT`, becomes the limit for a request without progress.
+/// Builds the S3 store. `AWS_TIMEOUT` normally limits a whole request; here it limits only the time
+/// for which a request makes no progress.
 pub(super) fn connect_s3(
     builder: AmazonS3Builder,
     url: &Url,
@@ -157,7 +158,8 @@ fn has_credentials(builder: &AmazonS3Builder) -> bool {
 
 fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder> {
     let parameter = |name| url.query_pairs().find(|pair| pair.0 == name).map(|pair| pair.1);
-    // Without any, object_store would call the instance metadata service.
+    // Without credentials, `object_store` would contact the instance metadata service. Allow that
+    // only if the URL asks for it.
     if !has_credentials(&builder) && parameter("credentials").is_none() {
         return Err(Error::Invalid(format!(
             "no S3 credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or add the \

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profile_gives_its_own_keys_or_is_rejected() {
+    fn aws_profile_supplies_its_own_keys_or_is_rejected() {
         let home = tempfile::TempDir::new().expect("a directory");
         std::fs::create_dir(home.path().join(".aws")).expect("created");
         let keys = "[default]\naws_access_key_id=a\naws_secret_access_key=b\n\

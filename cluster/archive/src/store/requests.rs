@@ -17,16 +17,17 @@ use super::Activity;
 /// The initial and the minimum expected upload rate, in bytes a second.
 const FIRST_RATE: u64 = 128 << 10;
 const MIN_RATE: u64 = 1 << 10;
-/// A smaller upload says nothing about the rate.
+/// Uploads smaller than this are not used to estimate the upload rate.
 const LARGE_BYTES: u64 = 64 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// With their pauses and the client's own retries, about two minutes.
+/// The number of attempts for a throttled or conflicting request. With the pauses and the client's
+/// own retries, they take about two minutes.
 const THROTTLED_ATTEMPTS: u32 = 14;
 const BROKEN_ATTEMPTS: u32 = 4;
 
-/// The expected upload rate. All archives of a process share the link, so the estimate outlives
-/// each of them.
+/// The expected upload rate in bytes per second. It is global, because all archives that a process
+/// opens share one network link.
 pub static UPLOAD_RATE: AtomicU64 = AtomicU64::new(FIRST_RATE);
 
 #[derive(Debug, thiserror::Error)]

@@ -21,7 +21,7 @@ const BODY: &[u8] = b"0123456789abcdefghij";
 #[derive(Clone, Copy)]
 enum Reply {
     Status(u16),
-    /// The body takes twice the time limit.
+    /// Sends the body slowly, over twice the client's timeout.
     Trickle,
     Silence,
 }

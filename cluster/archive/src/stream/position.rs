@@ -49,7 +49,8 @@ impl FromIterator<(JournalId, Timestamp)> for JournalHeads {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StreamPosition {
     pub watermark: Timestamp,
-    /// For each journal, an entry up to which no commit is after the watermark.
+    /// For each journal, the position to continue reading after. All commits in the entries up to
+    /// that position are at or before `watermark`.
     pub positions: Positions,
     /// The last commit that the consumer has seen.
     pub last_commit: Option<(TransactionId, Timestamp)>,
@@ -66,8 +67,9 @@ struct JsonPosition {
     heads: JournalHeads,
 }
 
-/// The last field in postcard. Positions are stored in the middle of other types, so they cannot get a trailing field.
-/// The first two variants have the encoding of the `Option` that cluster version 2 stores here.
+/// The last field of a `StreamPosition` in its postcard encoding. Positions are stored inside other
+/// types, so the heads could not be appended as an optional trailing field and are a new variant
+/// instead. The first two variants encode like the `Option` that cluster version 2 stores here.
 #[derive(Serialize, Deserialize)]
 enum PostcardCommits {
     None,

@@ -47,7 +47,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// Has two checkpoints. Appends, merges and a named snapshot precede and follow the second.
+    /// Builds an archive with two checkpoints. There are appends, merges and a named snapshot both
+    /// before and after the second checkpoint.
     fn new(version: ClusterVersion) -> Sample {
         let (mut database, mut random) = (Database::empty(), StdRng::seed_from_u64(3));
         database.work(&mut random, 20, 1);
@@ -81,7 +82,8 @@ impl Sample {
         Sample { database, random, store, version, targets }
     }
 
-    /// Version 2 has no copy of the header, without which nothing can be read.
+    /// Every pair of an object and a way to corrupt it. The header is left out at version 2, which
+    /// has no copy of it, so that nothing could be read.
     fn corruptions(&self) -> Vec<(String, Corruption)> {
         let objects = self.store.objects.lock();
         let has_copy = self.version == ClusterVersion::V3;
@@ -93,7 +95,7 @@ impl Sample {
             .collect()
     }
 
-    /// The restored timestamp, whose rows are checked.
+    /// Restores `target`, asserts that its rows match the model, and returns its timestamp.
     fn restore(&self, archive: &Archive, target: &Target) -> Result<Timestamp> {
         let at = archive.resolve(target)?;
         let rows = with_pin(archive, "r", at, read_image)?;
@@ -101,7 +103,8 @@ impl Sample {
         Ok(at)
     }
 
-    /// Checks that each target is exact or is refused with the nearest restorable time. Returns the exact ones.
+    /// Asserts that each target either restores correctly, or is refused with the nearest
+    /// restorable time. Returns the targets that restore.
     fn restorable(&self, store: &TestStore, case: &str) -> Vec<(Target, Timestamp)> {
         let store = store.copy();
         *store.is_read_only.lock() = true;
@@ -125,7 +128,8 @@ impl Sample {
             let is_nearer = |(other, other_at): &(Target, Timestamp)| {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
-            // A snapshot name whose edit is lost has no known time to be near to.
+            // If the edit that created a named snapshot is lost, its time is unknown, so the
+            // nearest time cannot be checked.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -212,7 +216,8 @@ fn scrubber_detects_and_repairs_any_object() {
             let layer_bytes = store.bytes("layers");
             Scrubber::default().run(archiver.archive()).expect(&case);
             assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
-            // Deleting these gives no warning: they are rewritten silently, or are not needed.
+            // Deleting one of these objects causes no warning, because it is rewritten silently or
+            // is not needed.
             let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
             let is_spare =
                 how == Corruption::Delete && spare.iter().any(|one| name.starts_with(one));
@@ -256,7 +261,8 @@ fn new_archiver_continues_after_a_lost_edit_and_keeps_restorable_times() {
             for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
                 assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
             }
-            // The times beyond the lost edit are offered again, and must be exact too.
+            // Times after the lost edit may be restorable again. Any that restores must have the
+            // right rows, which `restore` asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
                 assert!(matches!(

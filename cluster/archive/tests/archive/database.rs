@@ -158,7 +158,8 @@ impl Database {
         database
     }
 
-    /// Takes the commits that `original` has made in one journal and not delivered yet, and moves to its time.
+    /// Copies the undelivered commits of one journal from `original`, and sets the clock to that of
+    /// `original`.
     pub fn copy_pending(&mut self, original: &Database, journal: usize) {
         self.pending[journal].clone_from(&original.pending[journal]);
         self.now = original.now;
@@ -305,7 +306,8 @@ impl Database {
         );
     }
 
-    /// Checks every state of every window, at its first and last instant. Returns how many there were.
+    /// Asserts that every database state in the restorable windows restores correctly, at both its
+    /// first and its last timestamp. Returns the number of states checked.
     pub fn assert_windows_restore(&self, archive: &Archive) -> usize {
         let mut instants = Vec::new();
         for (first, last) in archive.manifest().windows() {

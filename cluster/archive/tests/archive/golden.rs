@@ -51,7 +51,7 @@ fn write(location: &Location, key: Option<Key>) -> archive::Result<()> {
 }
 
 #[test]
-fn format_1_is_read() {
+fn archives_of_format_1_stay_readable() {
     let mut model = Database::empty();
     (0..5).for_each(|round| run_round(&mut model, round));
     for (name, key) in [("format-1", None), ("format-1-encrypted", Key::new(&[b'k'; 32]))] {

@@ -26,7 +26,7 @@ fn new_archive(
     store
 }
 
-/// Returns how often the archive was refused.
+/// Runs one random history, and returns how often the archiver refused to continue the archive.
 fn simulate(seed: u64) -> usize {
     eprintln!("replay with: SEED={seed} cargo test -p archive rolled_back");
     let random = &mut StdRng::seed_from_u64(seed);
@@ -50,7 +50,8 @@ fn simulate(seed: u64) -> usize {
                     1 => copies.choose(random).expect("at least one").copy(),
                     _ => copies.last().expect("at least one").copy(),
                 };
-                // Otherwise the clock has gone back too.
+                // In half of the rollbacks the clock keeps its time. In the others it goes back
+                // with the data.
                 if random.random() {
                     database.now = database.now.max(now);
                 }

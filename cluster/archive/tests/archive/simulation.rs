@@ -26,13 +26,13 @@ const BYTES_PER_PIN: u64 = 14_000;
 struct Cluster {
     database: Database,
     store: Arc<TestStore>,
-    /// The last archiver is the newest. The others may not know yet that they are fenced.
+    /// All archivers so far, oldest first. The older ones may not know yet that they were replaced.
     archivers: Vec<Arc<Archiver>>,
     retention: Duration,
     /// How often the journals were trimmed past the archive's tip.
     overflows: usize,
     snapshots: Vec<(String, Timestamp)>,
-    /// A clone's base and pin.
+    /// For a clone: the archive that it was cloned from, and the name of its pin there.
     base: Option<(Archive, String)>,
 }
 
@@ -57,7 +57,7 @@ impl Cluster {
         Archive::open(self.store.clone(), self.database.key.clone(), None).expect("opens")
     }
 
-    /// A successor takes over without faults.
+    /// Starts a new archiver and lets it catch up, with no faults injected.
     fn recover(&mut self) {
         self.store.deliver_delayed();
         let archiver = self.database.claim(self.store.clone(), OnGap::Skip).expect("claims");
@@ -185,7 +185,8 @@ fn simulate(seed: u64) {
                 clusters.choose(random).expect("the source").fork(format!("clone-{day}"), random),
             );
         }
-        // The first clone outlives the retention. Others are deleted, also while they have clones.
+        // Never delete the first clone, so that it outlives the retention period. Later clones are
+        // deleted even if they have clones of their own.
         if clusters.len() > MAX_CLONES + 1 {
             let (base, name) = clusters.remove(2).base.expect("a clone");
             base.unpin(&name).expect("deleted");
@@ -204,7 +205,7 @@ fn simulate(seed: u64) {
 }
 
 #[test]
-fn forty_days_restore_at_every_instant_in_bounded_space() {
+fn archive_stays_restorable_and_bounded_over_forty_simulated_days() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     match number("SEED") {
         Some(seed) => simulate(seed),

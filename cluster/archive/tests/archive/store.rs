@@ -11,7 +11,8 @@ use archive::{Error, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// The fate of the request at which a client crashes. Its later requests are lost.
+/// What happens to the request during which a client crashes. All later requests of that client are
+/// lost.
 #[derive(Clone, Copy)]
 pub enum Fault {
     Lost,
@@ -49,7 +50,8 @@ impl TestStore {
         *self.fault.lock() = Some((requests, fault));
     }
 
-    /// Stalls a client after so many requests while `work` runs.
+    /// Runs `work` once the store has served `requests` more requests. The client waits meanwhile,
+    /// as if it had stalled.
     pub fn interrupt_after(&self, requests: usize, work: impl FnOnce() + Send + 'static) {
         *self.interruption.lock() = Some((requests, Box::new(work)));
     }

@@ -15,14 +15,16 @@ use super::{Order, Progress, Record, log_failed, open_log, survey};
 /// The recovery that the next start of a detached copy will run.
 pub struct DetachRecovery {
     record: Record,
-    /// The directory has every commit up to here.
+    /// The directory has every commit up to this timestamp.
     pub complete_until: Timestamp,
-    /// The number of commits in the copy's journals that may depend on ones that it lacks.
+    /// The number of commits after `complete_until` in the copy's journals. They may depend on
+    /// commits that the copy lacks.
     pub later_commits: u64,
 }
 
 impl DetachRecovery {
-    /// `None` if this recovery has begun already.
+    /// Plans the recovery that removes `peers` from a copied directory. Returns `None` if that
+    /// recovery has already begun.
     pub fn prepare(
         directory: &Path,
         identity: &Identity,

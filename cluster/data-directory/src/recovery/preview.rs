@@ -55,7 +55,8 @@ struct PreviewRequest {
 struct SurvivorState {
     survey: Survey,
     rows: StorageShard,
-    /// This and `has_majority` are indexed by journal.
+    /// The position that the node's storage has applied in each journal. Indexed by journal, as is
+    /// `has_majority`.
     positions: Vec<Position>,
     has_majority: Vec<bool>,
     nodes: BTreeSet<u32>,

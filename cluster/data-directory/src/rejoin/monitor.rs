@@ -15,11 +15,12 @@ use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Running peers notice a new cluster well within this time. An older cluster was more likely
-/// created on purpose.
+/// A node abandons a cluster that it created by mistake only within this time of its start. The
+/// members of the old cluster notice the mistake much sooner, so a cluster that has run for longer
+/// was probably created on purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
-/// A running node, as far as a rejoin concerns it.
+/// The parts of a running node that are needed to detect that it must rejoin.
 pub struct Monitor<'a> {
     pub options: RejoinOptions<'a>,
     pub directory: &'a DataDirectory,
@@ -52,10 +53,12 @@ impl Monitor<'_> {
         {
             return exit;
         }
-        // Another corrupt node must not rely on this node's log.
+        // Stop answering these requests, so that another corrupt node does not discard its data in
+        // reliance on this node's log.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
-        // The others must elect new leaders before they can answer.
+        // Stop the journals first. The other nodes must elect new leaders before they can answer
+        // this node's request to rejoin.
         let has_stopped =
             tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
         if damage.is_none() && has_stopped {
@@ -66,7 +69,8 @@ impl Monitor<'_> {
         if restart.code == Code::Restart { restart } else { exit }
     }
 
-    /// Resolves with the restart when a running node is to join again. Sleeps while the node is alone.
+    /// Resolves when a running node must rejoin, with the `Exit` that restarts it. Sleeps while the
+    /// node has no peers.
     pub async fn watch(&self) -> Exit {
         let membership = self.member.membership();
         let mut changes = membership.subscribe();
@@ -80,7 +84,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// The node keeps serving what it can read until its peers agree.
+    /// Waits until storage has recorded corruption and a peer agrees that this node may discard its
+    /// data. Until then the node keeps serving the data that it can read.
     async fn until_released(&self) -> Exit {
         let mut last_logged = String::new();
         loop {
@@ -118,7 +123,8 @@ impl Monitor<'_> {
                 claim.cluster_id
             );
             let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
-            // A new standby may take the address of a dead node of its primary.
+            // A new standby cluster may legitimately reuse the address of a dead node of its
+            // primary, so it ignores claims from a primary.
             let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
             if is_new
                 && has_same_role
@@ -145,7 +151,8 @@ impl Monitor<'_> {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
-            // A copy runs beside the original's nodes under another cluster id.
+            // A copied directory sends no claims. It runs under another cluster id, so it would
+            // claim the addresses of the original cluster's nodes.
             let is_original = self.directory.provenance == Provenance::Original;
             for absent in
                 nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))
@@ -168,7 +175,8 @@ fn recorded_corruption(directory: &DataDirectory) -> Option<String> {
     storage::recorded_corruption(&directory.file("storage"))
 }
 
-/// A Raft group that meets a damaged record only reports that it has stopped, so the log is verified.
+/// Verifies the WAL's checksums and describes the corruption, if there is any. This is needed
+/// because a Raft group that reads a damaged record reports only that it has stopped.
 async fn log_corruption(path: &Path, identity: &Identity) -> Option<String> {
     let (path, identity) = (path.to_owned(), identity.clone());
     let verify = move || match recovery::open_log(&path, &identity) {

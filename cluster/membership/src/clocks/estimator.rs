@@ -40,11 +40,14 @@ const WALL_STEP: i64 = 100 * MILLISECOND;
 const PEER_STEP: i64 = 20 * MILLISECOND;
 /// A clock within this distance of the wall clocks is not adjusted.
 const DEAD_BAND: i64 = MILLISECOND / 20;
-/// The kernel's bound is considered only when measuring gives a worse one than this, as between regions.
+/// The kernel's clock error bound is used only if probing the peers gives an uncertainty above
+/// this, as it does between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
-/// Smaller changes of the difference to the wall clocks are not passed on to SQL.
+/// SQL subtracts the offset between cluster time and the wall clocks. That offset is updated only
+/// when it has changed by more than this.
 const TIME_OF_DAY_STEP: i64 = 10 * MILLISECOND;
-/// Journals hold timestamps up to this far ahead of correct clocks.
+/// With correct clocks, a timestamp in a journal (such as a ceiling) is at most this far ahead of
+/// the present.
 pub const CEILING_MARGIN: i64 = 2 * SECOND;
 
 const _: () = assert!(LEASE < PEER_EXPIRY);
@@ -171,7 +174,8 @@ impl Estimator {
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
-            // Disjoint bounds mean that a step is under way. Cover the peer's until it is over.
+            // If the peer's bounds do not overlap ours, a clock step is in progress. Widen our
+            // bounds to include the peer's until it ends.
             if peer.latest.high < own.low {
                 bounds.low = bounds.low.min(peer.earliest.low);
             }
@@ -223,7 +227,8 @@ impl Estimator {
     }
 
     fn initialize(&mut self, peers: &[Observed], walls: Option<Bounds>) -> bool {
-        // The lower median: a clock can step forward later, but never back.
+        // Start from the lower median of the peers' clocks, because a clock can step forward later
+        // but never back.
         let mut clocks: Vec<Bounds> = peers.iter().map(|peer| peer.clock).collect();
         clocks.sort_unstable_by_key(|clock| clock.middle());
         let running = clocks.get(clocks.len().saturating_sub(1) / 2).map(|clock| clock.middle());
@@ -253,7 +258,9 @@ impl Estimator {
         peer.source != Source::Measured && self.is_near(peer)
     }
 
-    /// Bounds from the best source, and when they were last confirmed.
+    /// Chooses the bounds on cluster time from, in order of preference: this node's trusted wall
+    /// clock, peers with trusted wall clocks, or the median of the voters' clocks. Also returns the
+    /// counter value at which the bounds were last confirmed.
     fn choose_bounds(
         &mut self,
         local: Local,
@@ -279,8 +286,8 @@ impl Estimator {
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        // Without a majority, the clock may be ahead of the peers' by up to `PEER_STEP`, below
-        // which they do not step.
+        // The fallback without a majority. This clock may be up to `PEER_STEP` ahead of the peers'
+        // clocks, because they do not step for a smaller difference.
         let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
         (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
     }
@@ -310,14 +317,15 @@ impl Estimator {
             .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
     }
 
-    /// Bounds that agree with every peer that trusts its wall clock, and when the last of them was probed.
+    /// Returns bounds that agree with every peer that trusts its wall clock, and the time of the
+    /// latest probe of such a peer.
     fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
         let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;
         let mut high = trusted().map(|peer| peer.latest.high).min()?;
         if low > high {
-            // The trusted peers contradict each other. Spanning the gap keeps this node's reads
-            // fresh.
+            // The trusted peers contradict each other. Use bounds that span the gap between them,
+            // so that this node's reads still miss no acknowledged commit.
             low = trusted().map(|peer| peer.latest.low).min()?;
             high = trusted().map(|peer| peer.earliest.high).max()?;
         }
@@ -336,10 +344,10 @@ impl Estimator {
         }
     }
 
-    /// The nodes that disprove this node's declared bound, each with how far its wall clock is
-    /// ahead. They must agree with each other and outnumber the nodes that agree with this one, so
-    /// not all nodes can be outvoted. A starting node passes zero for `own_votes`, so running nodes
-    /// prevail.
+    /// Returns the nodes whose wall clocks contradict this node's `--max-clock-offset`, each with
+    /// how far its wall clock is ahead of ours. They count only if they agree with each other and
+    /// outnumber the nodes that agree with this one, so the nodes cannot all outvote each other. A
+    /// starting node passes zero for `own_votes`, so that running nodes win a tie.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

@@ -48,8 +48,10 @@ impl Bounds {
         (low <= high).then_some(Bounds { low, high })
     }
 
-    /// The highest value that `count` of the intervals are certainly at or above, and the lowest that as many are
-    /// certainly at or below. With a majority as `count`, this encloses the median. `None` if there are too few.
+    /// Returns bounds whose `low` is the highest value that `count` of the intervals lie entirely
+    /// at or above, and whose `high` is the lowest value that `count` of them lie entirely at or
+    /// below. If `count` is a majority, the result contains the median. `None` if there are fewer
+    /// than `count` intervals.
     pub fn of_quorum(all: &[Bounds], count: usize) -> Option<Bounds> {
         let (mut lows, mut highs): (Vec<_>, Vec<_>) =
             all.iter().map(|one| (one.low, one.high)).unzip();
@@ -68,8 +70,8 @@ pub enum Source {
     Measured,
     /// Its wall clock, within a bound from the operator or the kernel.
     Wall,
-    /// Like `Wall`, on a binary of cluster version 1, which reports its wall clock even after a
-    /// jump that its timestamps do not follow.
+    /// Like `Wall`, but for a node that runs a binary of cluster version 1. Such a node reports its
+    /// raw wall clock, even after a clock jump that its timestamps have not followed.
     LegacyWall,
 }
 
@@ -143,7 +145,8 @@ impl Peer {
         if self.shares_counter {
             return Bounds::exact(offset);
         }
-        // A node applies up to a second of slew at once.
+        // Allow for drift since the probe, and for one second's worth of slew, which a node may
+        // apply in a single update.
         let error = drift(now - self.sent, OSCILLATOR_PPM + SLEW_PPM) + drift(SECOND, SLEW_PPM);
         let Bounds { low, high } = self.counter_offset;
         Bounds { low: low + offset, high: high + offset }.widened(error)

@@ -19,13 +19,14 @@ const WAN: i64 = 30 * MILLISECOND;
 
 #[derive(Clone, Copy)]
 enum Daemon {
-    /// Up to 0.4 s off after each poll, with `maxerror` reset to zero.
+    /// systemd-timesyncd: the clock is up to 0.4 s off after each poll, yet `maxerror` is reset to
+    /// zero.
     Timesyncd,
-    /// Correct, with a true bound.
+    /// chrony: the clock is correct, and so is the kernel's error bound.
     Chrony,
     /// No bound: chrony without `rtcsync`, or a container that forbids `adjtimex`.
     Unsynchronized,
-    /// Drifts, while `maxerror` grows by 500 µs a second.
+    /// The time server is unreachable: the clock drifts, and `maxerror` grows by 500 µs a second.
     Outage,
 }
 

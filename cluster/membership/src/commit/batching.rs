@@ -20,7 +20,8 @@ use tokio::time::Instant;
 const MIN_CONCURRENCY: usize = 8;
 /// Arrivals have stopped after this long without activity. It is the timer's resolution.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// Slower commits are waiting for the network, so their concurrency does not indicate load.
+/// Batching is skipped if the last commit took this long. Such commits are waiting for the network,
+/// so their concurrency does not indicate load.
 const SLOW_COMMIT: Duration = Duration::from_millis(15);
 
 #[derive(Default)]
@@ -39,7 +40,7 @@ struct State {
 #[derive(Default)]
 pub struct CommitBatcher(Mutex<State>);
 
-/// Held until the commit is decided.
+/// Counts a commit as in flight. The caller holds it until the commit is decided.
 pub struct InFlight {
     batcher: Arc<CommitBatcher>,
     since: Instant,

@@ -23,11 +23,12 @@ use super::{AttemptIds, poll_outcome};
 
 /// The time in an id comes from the system clock, which may differ from commit timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
-/// The margin after a restore point. It is small, so that the restored cluster can soon resolve its
-/// own commits.
+/// After a restore, storage resolves only the ids created at least this long after the restore
+/// point. The margin is small, so that the restored cluster can soon resolve its own commits.
 const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
-/// Whether storage would still list the commit at `now`. A restored cluster lists none up to `loaded_at`.
+/// Whether storage would still have an outcome record for `id` at `now`, if the transaction had
+/// committed. A restored cluster has no records up to `loaded_at`.
 fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool {
     let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
     let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };

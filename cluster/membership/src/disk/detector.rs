@@ -30,8 +30,9 @@ const WORSE_FACTOR: u32 = 4;
 const WINDOW: Duration = Duration::from_secs(10);
 /// How long a disk must be healthy again before leadership is moved back to its node.
 const PROBATION: Duration = Duration::from_secs(10);
-/// The divisors for the waits of a WAL write, a storage batch, a storage flush and a segment
-/// allocation. The later operations move much more data, so they take longer on a healthy disk too.
+/// Waiting times are divided by these values for, in order: a WAL write, a storage batch, a storage
+/// flush and a segment allocation. The later operations move much more data, so they take longer
+/// even on a healthy disk.
 const DIVISORS: [u32; 4] = [1, 2, 2, 5];
 const WAL: usize = 0;
 
@@ -42,7 +43,7 @@ pub struct DiskReport {
     /// The disk is sick or recently was. Also set while the node starts or stops, so that it is not
     /// made leader.
     pub is_on_probation: bool,
-    /// Within the last ten seconds, including a wait that has not ended.
+    /// The longest wait for the disk in the last ten seconds, including one that has not ended.
     pub longest_wait: Duration,
 }
 
@@ -70,8 +71,8 @@ pub struct Detector {
     limit: Duration,
     now: Duration,
     pending: [Pending; DIVISORS.len()],
-    /// Recently finished waits. Only those that span two samples are kept, so the window bounds
-    /// their number.
+    /// Recently finished waits. Only waits that were seen in at least two samples are kept, so
+    /// there is a bounded number of them within `WINDOW`.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,
@@ -115,7 +116,8 @@ impl Detector {
         while self.finished.front().is_some_and(|one| self.now - one.at > WINDOW) {
             self.finished.pop_front();
         }
-        // Storage keeps its condition until the next batch, which an idle cluster never sends.
+        // Ignore storage's disk-full flag once there is enough space. Only the next write clears
+        // the flag, and an idle cluster makes none.
         let is_refused = log.is_full || is_storage_full && space != FreeSpace::Enough;
         self.space = if is_refused { FreeSpace::BelowReserve } else { space };
         let wait = self.current_wait();
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn no_disk_is_worse_when_all_hang() {
+    fn detector_ranks_no_disk_worse_when_all_disks_hang() {
         let nodes = &mut three();
         run(nodes, 10, |_| [writing(0), idle(), idle()]);
         for tick in 10..300 {

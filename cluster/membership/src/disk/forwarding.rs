@@ -45,7 +45,8 @@ pub(crate) async fn forward(
         _ => return None,
     };
     for peer in membership.nodes() {
-        // Only releases that report their disk have the service.
+        // Skip peers with a sick disk. Also skip peers that report no disk state, because older
+        // releases lack the drain service too.
         if heartbeats.disk_health(peer.node).is_none_or(DiskHealth::is_sick) {
             continue;
         }

@@ -31,7 +31,8 @@ const TICK: Duration = Duration::from_millis(100);
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
-/// A sick node stands for election after all if no live peer has led for this long.
+/// A node with a sick disk stands for election again if no live peer has been the leader for this
+/// long.
 const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
 const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
 
@@ -49,7 +50,8 @@ struct Abstention {
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
-/// The voter to take over, if those for which `rank` is `Some` are a majority. A lower rank is better.
+/// Chooses the voter to transfer leadership to, preferring one that has caught up and then the
+/// lowest `rank`. Returns `None` unless `rank` is `Some` for a majority of the voters.
 fn successor<R: Ord>(status: &GroupStatus, rank: impl Fn(u64) -> Option<R>) -> Option<u64> {
     let voters = || status.members.iter().filter(|member| member.is_voter);
     let ranked = voters().filter_map(|member| {
@@ -99,7 +101,7 @@ impl DiskMonitor {
     /// Runs until the process ends. Sleeps while the node is alone.
     pub async fn run(self: Arc<Self>) {
         let Context { membership, heartbeats, journals, platform, .. } = &*self.context;
-        // The sender lives in `membership`.
+        // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         let mut abstentions: BTreeMap<JournalId, Abstention> = BTreeMap::new();
         let (mut round, mut has_asked) = (heartbeats.rounds(), false);
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn sick_leader_needs_a_majority_of_better_voters() {
+    fn leader_with_sick_disk_steps_down_only_if_a_majority_has_better_disks() {
         assert_eq!(next(3, &[3, 2], 0), Some(3));
         assert_eq!(next(3, &[3, 2], 3), Some(2), "one that has caught up comes first");
         assert_eq!(next(3, &[], 0), None);

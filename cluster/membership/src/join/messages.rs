@@ -71,7 +71,7 @@ pub struct JoinResponse {
     pub node: u32,
     pub adjudicators: u32,
     pub nodes: Vec<NodeRecord>,
-    /// Carried by its own reply variant.
+    /// Not serialized here; sent in `Reply::AcceptedWithHomes`.
     #[serde(skip)]
     pub home_regions: Vec<String>,
     /// The active and the prepared cluster version.
@@ -84,7 +84,8 @@ pub(super) enum Reply {
     Accepted(JoinResponse),
     Retry(String),
     Rejected(String),
-    /// For a cluster with home regions. Binaries without them cannot decode it, and so do not join.
+    /// The acceptance by a cluster that has home regions. A binary that does not support home
+    /// regions cannot decode this variant, and so cannot join.
     AcceptedWithHomes(JoinResponse, Vec<String>),
 }
 

@@ -122,11 +122,12 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
     )))
 }
 
-/// The id for a joining node whose certificate names `certified`.
+/// Chooses the id for a joining node whose certificate contains the node id `certified`.
 ///
-/// If the member with that certificate had `address`, where the joining node has just been reached,
-/// it has lost its data and gets a [successor id](node_id). Otherwise the result is the
-/// certificate's latest id, which [`assign_id`] accepts only if it has never voted.
+/// `address` is where the joining node has just been reached. If the member with the same
+/// certificate had that address, the joining node is that member after losing its data, and gets a
+/// [successor id](node_id). Otherwise the result is the latest id used with the certificate, which
+/// [`assign_id`] accepts only if that id has never voted.
 fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
     let original = node_id::original(certified);
     let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);

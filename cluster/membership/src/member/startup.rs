@@ -352,8 +352,9 @@ fn journal_config(
 ) -> JournalConfig {
     let timing = journal::timing::for_round_trip(longest_round_trip)
         .with_min_election_timeout(min_election_timeout);
-    // A witness campaigns last, because it would have to transfer leadership at once. With a much longer timeout
-    // its leader lease would make it reject other candidates.
+    // A witness campaigns last, because if it won it would have to transfer the leadership at once.
+    // Its election timeout is only slightly longer: the timeout also sets the leader lease, during
+    // which the witness rejects other candidates.
     let (election_ms, candidacy) = match identity.role {
         Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
         _ => (timing.election_ms, Candidacy::InTurn),

@@ -14,7 +14,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longer than a round of heartbeats, so that a node that has just joined or missed one round is not late.
+/// A node counts as late after this long without a response. It is longer than a heartbeat round,
+/// so that joining or missing a single round does not count.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
 /// A longer gap between observations means that this process was not running.
 const MAX_STEP: Duration = Duration::from_secs(1);
@@ -32,11 +33,13 @@ pub enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     Live,
-    /// Does not answer now. It keeps its votes and gets no new ones.
+    /// Not responding, but not yet for long enough to count as failed. It stays a voter in its
+    /// current Raft groups but is added to no others.
     Late,
-    /// Has failed, but answers. It votes only where no live node can.
+    /// Counts as failed, but is responding again. It is chosen as a voter only if no live node is
+    /// available.
     Recovering,
-    /// Has failed and does not answer. Any node that answers takes its votes.
+    /// Counts as failed and is not responding. Any responding node may replace it as a voter.
     Silent,
 }
 

@@ -62,7 +62,7 @@ impl Reconciler {
     pub async fn run(mut self) {
         let context = self.context.clone();
         let membership = &context.membership;
-        // The sender lives in `membership`.
+        // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         let own = Some(u64::from(membership.node_id()));
         let mut observed_at = Instant::now();
@@ -169,7 +169,8 @@ impl Reconciler {
             step => step,
         };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
-        // Before version 3 a transfer costs the open transactions their locks.
+        // Move leaders together only from cluster version 3 on. At earlier versions, open
+        // transactions lose their locks in a leader transfer.
         let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement.group_leader(lower).filter(|_| may_regroup);

@@ -1,8 +1,10 @@
-//! Brings the leaders of the journals together on one node, so that a commit on several shards needs no messages between
-//! adjudicators. Elections scatter them, because each journal holds its own.
+//! Moves the leaders of the journals onto one node, so that a commit on several shards needs no
+//! network messages between adjudicators. Each journal holds its own elections, so the leaders
+//! would otherwise end up on different nodes.
 //!
-//! A journal follows the lowest-numbered journal whose leader ranks as well for it as its own does. Journal 0 never follows
-//! another, and each depends only on lower ones, so the leaders settle.
+//! A journal's leadership moves to the leader of the lowest-numbered journal, among those leaders
+//! that rank as well for this journal as its current one. Journal 0 never moves for this reason,
+//! and each journal depends only on lower-numbered ones, so the process converges.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +38,7 @@ impl Placement<'_> {
 pub struct Regrouping(BTreeMap<JournalId, ((u64, u64), Instant)>);
 
 impl Regrouping {
-    /// The target, once it has lasted for the delay.
+    /// Returns `target` once it and `term` have been unchanged for `DELAY`.
     pub fn settled(
         &mut self,
         journal: JournalId,

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::MAX_LAG_TO_LEAD;
 use crate::record::{NodeRecord, NodeState};
 
-/// Long enough for a heartbeat round that began after the election.
+/// A new leader keeps its leadership for at least this long, if it is allowed to lead. That is
+/// enough for a heartbeat round to show whether the previous leader is stopping.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
 /// The best caught-up voter among `nodes`. Any transfer is better than an election by timeout,

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The window, in heartbeat rounds.
 const ROUNDS: usize = 20;
-/// In this many rounds the region must have [`PERCENT`] of the commits, and at least [`COMMITS_MIN`].
+/// The number of rounds in the window that a region must win. It wins a round with at least
+/// [`PERCENT`] percent of the commits and at least [`COMMITS_MIN`] commits.
 const ROUNDS_WON: usize = 15;
 const PERCENT: u64 = 80;
 const COMMITS_MIN: u64 = 5;

@@ -26,22 +26,22 @@ use crate::Role;
 pub struct Survey {
     pub role: Role,
     pub watermark: Timestamp,
-    /// By journal.
+    /// A summary of each journal's log, indexed by journal.
     pub logs: Vec<LogSummary>,
 }
 
 /// The rows of one survivor.
 pub struct Replica {
     pub rows: StorageShard,
-    /// The position that its storage has applied, by journal.
+    /// The position that the survivor's storage has applied, indexed by journal.
     pub positions: Vec<Position>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Later commits are dropped.
+    /// The recovery drops all commits after this timestamp.
     pub cut: Timestamp,
-    /// By journal, the node whose log continues.
+    /// For each journal, the node whose log the journal continues from.
     pub sources: Vec<u32>,
     /// The highest term that a survivor has seen in any journal.
     pub term: u64,
@@ -86,7 +86,8 @@ impl Plan {
         }
     }
 
-    /// The number of storage slots without a replica that the continuing logs can bring up to date.
+    /// The number of storage hash slots that would be lost: no surviving replica of them can catch
+    /// up from the chosen logs.
     pub fn missing_slots(&self, surveys: &BTreeMap<u32, Survey>, replicas: &[Replica]) -> usize {
         let can_catch_up = |replica: &&Replica| {
             let mut journals = self.sources.iter().zip(&replica.positions).enumerate();
@@ -124,7 +125,8 @@ mod tests {
         ]);
         let plan = Plan::new(&surveys);
         assert_eq!((&plan.sources[..], plan.cut, plan.term), (&[4, 2, 4][..], Timestamp(30), 2));
-        // An idle journal was closed beyond its last commit.
+        // A survivor's watermark can be later than an idle journal's last commit. The cut then
+        // moves up to the watermark.
         surveys.get_mut(&2).expect("there").watermark = Timestamp(45);
         assert_eq!(Plan::new(&surveys).cut, Timestamp(45));
     }

@@ -67,7 +67,7 @@ pub struct Budget {
 
 impl Budget {
     fn earn(&self) {
-        // Fails when nothing is spent.
+        // The update fails only if `spent` is already zero.
         let _ = self.update(|spent| spent.checked_sub(1));
     }
 

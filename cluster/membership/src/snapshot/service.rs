@@ -38,12 +38,12 @@ impl Service for SnapshotService {
 /// A snapshot that is retained until its receiver has all of it.
 struct Unfinished {
     label: Label,
-    /// Never read directly. Each stream reads from a labelled or resumed copy.
+    /// The snapshot from its beginning. It is never advanced: each stream reads from its own copy.
     snapshot: CopyOut,
     used_at: Instant,
 }
 
-/// By the receiving node.
+/// The unfinished snapshots, keyed by the id of the receiving node.
 type Kept = Mutex<BTreeMap<u64, Unfinished>>;
 
 #[derive(Clone)]

@@ -12,7 +12,8 @@ use crate::record::NodeRecord;
 /// The minimum of the default limit.
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
-/// The size limit. The default grows with storage: until the log is larger, replaying it is cheaper than a copy.
+/// The size limit of the log. By default it is at least the size of storage, because replaying a
+/// smaller log is cheaper than copying storage.
 pub fn limit_bytes(configured: Option<u64>, storage_bytes: u64) -> u64 {
     configured.unwrap_or(storage_bytes.max(DEFAULT_LIMIT_BYTES))
 }
@@ -65,8 +66,9 @@ mod tests {
     }
 
     #[test]
-    fn trim_passes_a_member_only_beyond_the_limit_with_a_resync_source() {
-        // This node first; the position at the limit; the result.
+    fn trim_drops_needed_entries_only_over_the_size_limit_and_with_a_resync_source() {
+        // Each case has the members with their durable positions (this node first), the position
+        // that meets the size limit, and the expected trim position.
         for (members, at_limit, expected) in [
             ([("full", 90), ("full", 80), ("full", 10)], 0, 10),
             ([("full", 90), ("full", 80), ("full", 10)], 50, 50),

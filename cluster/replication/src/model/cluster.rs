@@ -34,7 +34,8 @@ pub enum Fetched {
     Snapshot { run: u64, at: Checkpoint, rows: Rows },
 }
 
-/// Advances by `step` for each journal entry. A rollback adds less than that, so that no time is used twice.
+/// A cluster's simulated clock. It advances by `step` for each journal entry. A rollback shifts it
+/// by less than `step`, so that no timestamp is used twice.
 #[derive(Clone, Copy)]
 pub struct Clock {
     pub now: Timestamp,
@@ -174,8 +175,8 @@ impl Cluster {
     }
 
     pub fn commit(&mut self, state: State, rows: &[u8]) {
-        // A standby's commits without rows are left out of the journal: no stream reads them, and
-        // they would multiply the states.
+        // Leave a standby's commits out of the journal if they change no rows. No stream reads
+        // them, and they would multiply the number of states to explore.
         let leads = |state: &State| state.timeline().primary == state.cluster();
         if leads(&self.state) || leads(&state) || !rows.is_empty() {
             self.append(&state, rows);
@@ -200,7 +201,7 @@ impl Cluster {
         self.journal.push(Arc::new(ceiling));
     }
 
-    /// Commits no change, and returns the position after that.
+    /// Makes an empty commit, and returns the stream position after it.
     pub fn touch(&mut self) -> StreamPosition {
         self.append(&self.state.clone(), &[]);
         let last_commit = Some((TransactionId(Uuid::nil()), self.watermark));
@@ -241,7 +242,7 @@ impl Cluster {
         }
     }
 
-    /// The entries that a stream from the position reads, each with the number of entries up to it.
+    /// The journal entries after the stream position `at`, each with its own position.
     fn entries_after(&self, at: &StreamPosition) -> impl Iterator<Item = (usize, &JournalEntry)> {
         let consumed = at.positions.get(&JOURNAL).map_or(0, |position| position.0 as usize);
         (1..).zip(self.journal.iter().map(|entry| &**entry)).skip(consumed)
@@ -261,8 +262,9 @@ impl Cluster {
         }
     }
 
-    /// Checks the fork that ends this cluster's switchover, if `peer` announces one. A cluster of the model has one node,
-    /// so it is behind its own fork only after a rollback.
+    /// If `peer` announces the timeline that completes this cluster's switchover, checks that
+    /// timeline's fork against this cluster's journal. A model cluster has one node, which cannot
+    /// lag, so being behind the fork means that it was rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {

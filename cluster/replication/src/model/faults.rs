@@ -59,7 +59,8 @@ impl World {
     pub(super) fn contact(&self, at: usize, to: usize) -> Option<World> {
         let (own, other) = (&self.clusters[at], &self.clusters[to]);
         let (asker, asked) = (own.record(), other.record());
-        // A standby also knows the address that it was started with.
+        // A primary contacts only the clusters in its record. A standby can contact others too,
+        // through its `--standby-of` address.
         let is_known = asker.others().any(|one| one == other.id());
         if !is_known && asker.state.is_writable()
             || asker.directory.global_id != asked.directory.global_id

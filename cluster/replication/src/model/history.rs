@@ -29,7 +29,7 @@ use crate::simulated::compare_positions;
 use crate::timeline::{Checkpoint, TimelineId};
 
 const STEPS: u64 = 300;
-/// Entries between two marks of a journal.
+/// The number of entries between two simulated trim points of a journal.
 const STRIDE: usize = 4;
 
 type Judge =
@@ -159,7 +159,7 @@ struct Run {
     random: StdRng,
     version: ClusterVersion,
     source: Directory,
-    /// An earlier state of the source's present history.
+    /// The view of a node that lags: an earlier state of the source's current history.
     lagging: Directory,
     copies: Vec<Directory>,
     /// An archive and two standbys.

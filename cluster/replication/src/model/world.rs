@@ -13,7 +13,8 @@ use crate::batch::changes_of;
 use crate::state::{Export, Step};
 use crate::timeline::{Checkpoint, TimelineId};
 
-/// The step of the clocks if they may go back. It exceeds the sum of what rollbacks add.
+/// The clock step in runs with rollbacks. Each rollback shifts the clock by a small offset, and
+/// this step is larger than any such offset.
 const COARSE_STEP: u64 = 64;
 
 /// How many more actions of each kind operators and clients may take.
@@ -44,9 +45,11 @@ pub enum Action {
     /// Loses the fetched batch or snapshot.
     Crash,
     FailOver,
-    /// The primary's journals are trimmed, or an operator gives up the cluster's rows.
+    /// The cluster must copy the primary's rows again, because the primary's journals were trimmed
+    /// or an operator has discarded this cluster's rows.
     Reseed,
-    /// A whole exchange with a cluster, which also carries the directory and removals.
+    /// A complete request and response with the given cluster. Unlike `Receive`, it also transfers
+    /// the directory and reports removals.
     Contact(usize),
     Remove(usize),
     /// The journal grows without a commit.
@@ -162,7 +165,8 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // Only as the last replacement, so that most runs have a source to roll back.
+            // Wipe a directory only as the last replacement of a run, so that most runs still have
+            // data to roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
@@ -330,7 +334,8 @@ impl World {
         self.clusters.iter().map(|one| &**one).filter(|one| !one.is_read_only).collect()
     }
 
-    /// The source whose present timeline a standby follows without an error.
+    /// The cluster that the standby `own` streams from, if `own` is on that cluster's current
+    /// timeline and has not diverged.
     fn followed_by(&self, own: &Cluster) -> Option<&Cluster> {
         let Step::Stream { from, until: None } = own.state.next_step() else { return None };
         let (_, source) = self.source_of(own, from.timeline)?;
@@ -431,7 +436,9 @@ impl World {
             {
                 return Err("the clusters have not converged".to_owned());
             }
-            // Only the primary of a timeline that a failover ends exports, so competing timelines are not accounted for.
+            // Check that every acknowledged write was kept or exported. Skip the check if there
+            // were competing timelines, because only the primary of the timeline that a failover
+            // ends exports its lost writes.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();
                 all.sort_unstable();

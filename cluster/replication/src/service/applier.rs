@@ -20,7 +20,8 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// While nothing is written, the checkpoint is stored this often, so that the primary can trim its journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
-/// A standby that lacks the end of an earlier timeline waits this long for its primary before it copies the rows again.
+/// If a standby still needs commits of an earlier timeline, it waits this long for that timeline's
+/// primary. After that it copies all rows from the current primary.
 const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 
 /// Failures since the last progress.
@@ -169,8 +170,9 @@ impl Replication {
         }
     }
 
-    /// Returns whether the checkpoint is now `to`. It is not if it has crossed a fork, or another
-    /// node has moved it.
+    /// Commits `changes` and moves the checkpoint from `from` to `to`. Returns `false` if the
+    /// checkpoint ends up elsewhere, because it has advanced into the next timeline or another node
+    /// has moved it.
     async fn commit_batch(
         &self,
         changes: &Changes,

@@ -119,8 +119,8 @@ impl Run<'_> {
         }
     }
 
-    /// The record, unless this cluster is the primary. A primary first contacts the other clusters,
-    /// in case one has replaced it.
+    /// Returns the replication record, or `None` if this cluster is the primary. A primary first
+    /// contacts the other clusters, in case one of them has replaced it.
     async fn unless_primary(&self) -> Option<Arc<Record>> {
         if self.service.record()?.state.next_step() == Step::Lead {
             self.service.contact_all(CONTACT_LIMIT).await;
@@ -128,7 +128,8 @@ impl Run<'_> {
         self.service.record().filter(|record| !record.state.is_writable())
     }
 
-    /// The primary and the lag, if a switchover can begin now; `None` if this cluster is the primary.
+    /// Fails unless a switchover can begin now. Returns the primary's cluster id and the lag in
+    /// seconds, or `None` if this cluster is already the primary.
     async fn check_switchover(&self, catch_up_until: Instant) -> Result<Option<(Uuid, f64)>> {
         let service = self.service;
         let Some(record) = self.unless_primary().await else { return Ok(None) };

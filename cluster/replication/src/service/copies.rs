@@ -17,12 +17,14 @@ pub const COPY_ADVICE: &str = "This data directory is a copy, so it is cut off f
     archive and clients. Stop the node. Then run quorate cluster detach to make it an independent database, or quorate \
     node confirm-move if it replaces the original for good.";
 
-/// The view that a copy with the id `cluster` has of an inherited record.
+/// The record as seen by a copied data directory that runs under the id `cluster`: it keeps the
+/// original's role, but has no other clusters.
 pub(super) fn without_other_clusters(inherited: &Record, cluster: Uuid) -> Record {
     Record { state: inherited.state.of_copy(cluster), directory: Directory::new(cluster) }
 }
 
-/// Does nothing unless the stored record is inherited.
+/// Replaces a record that was copied from another cluster with that of an independent primary. Does
+/// nothing if the stored record is this cluster's own.
 pub(super) async fn detach(store: &Store, cluster: Uuid) -> Result<()> {
     let decide = |record: Option<&Record>, start: &StreamPosition| {
         let Some(record) = record.filter(|record| record.state.cluster() != cluster) else {

@@ -40,7 +40,8 @@ impl Service for PeerService {
         body: Bytes,
     ) -> BoxFuture<'static, std::result::Result<Bytes, String>> {
         let service = self.0.clone();
-        // A transition must not be dropped with a request that times out.
+        // Spawn the work, so that a state transition is not cancelled halfway if the request times
+        // out.
         let answer = runtime::spawn(async move {
             match service.check_active().and_then(|()| wire::from_json(&body)) {
                 Err(error) => wire::to_json(&Err::<(), Error>(error)),
@@ -64,20 +65,21 @@ impl Service for PeerService {
     }
 }
 
-/// The record after a peer's summary, if it changes. `check` is as for [`State::receive`].
+/// Applies a peer's summary to the record, and returns the new record; `None` if nothing changes.
+/// `check` is as for [`State::receive`].
 pub fn receive(
     record: &Record,
     peer: &Summary,
     check: Option<ForkCheck>,
 ) -> Result<Option<Record>> {
-    // A removed standby may have been promoted, and followed by a cluster that did not know of the
-    // removal.
+    // Reject a removed cluster, unless it is this cluster's primary. That happens if the removed
+    // standby was promoted and this cluster followed it before learning of the removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // A cluster must be admitted before it can stop writes, but a later timeline is followed from
-    // any sender.
+    // Add the peer to the directory before handling its switchover request, which stops writes. A
+    // peer with a later timeline need not be in the directory: it is always followed.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -176,7 +178,8 @@ impl Replication {
         })
     }
 
-    /// The record of a cluster without standbys, as it would be stored with the first.
+    /// Builds the initial record of a cluster that has none yet. A primary stores this record when
+    /// it gets its first standby.
     pub(super) fn lone_record(&self, start: archive::stream::StreamPosition) -> Record {
         let cluster = self.cluster_id();
         let state = match self.config.identity.standby_of {
@@ -220,7 +223,9 @@ impl Replication {
         }
         checked?;
         self.become_global().await?;
-        // The first standby must store the primary's addresses at once, or it would not know them after a restart.
+        // Add this cluster to the directory before replying. Otherwise the first standby would
+        // store a directory without the primary's addresses, and would not know them after a
+        // restart.
         let is_unlisted =
             |record: &Arc<Record>| !record.directory.members().contains_key(&self.cluster_id());
         if let Some(record) = self.record().filter(is_unlisted) {
@@ -256,7 +261,8 @@ impl Replication {
                 None => None,
             };
             self.update(Changes::NONE, |record, _| {
-                // If the cached record was stale, the next exchange checks the right fork.
+                // `check` applies only to the fork found in the cached record. If the current
+                // record gives another fork, ignore `check`; the next exchange checks that fork.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })
@@ -301,8 +307,8 @@ impl Replication {
         }
         let Exchanged { summary, others, directory } = reply?;
         self.memory.lock().peers.note_relayed(others, self.uptime());
-        // `Error::Removed` from here means that the peer was removed. Callers would take it for
-        // this cluster's removal.
+        // An `Error::Removed` from this call means that the peer was removed. Convert it, because
+        // callers would take it to mean that this cluster was removed.
         let record = self.receive_summary(summary.clone()).await.map_err(Error::unavailable)?;
         let replace = |record: &Record, directory: &Directory| {
             let is_outdated = !record.is_removed()
@@ -364,7 +370,8 @@ impl Replication {
         let link = self.link(cluster);
         let Ok(_turn) = link.periodic.try_lock() else { return };
         if let Err(error) = self.contact(cluster, wants_others).await {
-            // Once the primary is known, the applier reports why it cannot be followed.
+            // Record the error only while this standby has never reached its primary. After that,
+            // the applier reports replication errors.
             if self.record().is_some_and(|record| record.state.timeline() == TimelineId::default())
             {
                 self.set_error(Some(error));

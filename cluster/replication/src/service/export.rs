@@ -18,7 +18,7 @@ use crate::state::Export;
 /// Renders the commits after a fork as JSON and SQL. It receives all of them twice, in commit
 /// order.
 pub trait LostCommits {
-    /// The first pass.
+    /// Called for each commit in the first pass, before any output is written.
     fn survey(&mut self, commit: &DecidedTransaction) -> std::result::Result<(), String>;
 
     /// The first lines of the SQL script.

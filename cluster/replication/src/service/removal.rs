@@ -31,9 +31,10 @@ pub fn after_removal(
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // Leave only if all other clusters have refused this one. One that has not may already
-        // follow it, and then fences the old primary. A switching primary that has failed over is
-        // its own old primary.
+        // Take a new global id only if all other clusters have reported this cluster's removal. A
+        // cluster that has not may already follow this one, and will then fence the old primary. If
+        // this cluster failed over during its own switchover, it is the old primary itself and
+        // needs no report from it.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())

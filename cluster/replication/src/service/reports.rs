@@ -166,7 +166,8 @@ impl Replication {
                 self.publish(record);
             }
         } else if may_be_behind {
-            // The watermark advances only when a reader waits for it.
+            // Wait for the reported change before reading the record, because the watermark
+            // advances only when a reader waits for it.
             let service = self.clone();
             runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())

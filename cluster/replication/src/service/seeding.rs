@@ -70,7 +70,7 @@ impl Pages {
             tau: self.tau,
             direction: Direction::Ascending,
             filter: None,
-            // A scan with a limit does not fill the row cache.
+            // Setting any limit keeps the scan from filling the row cache.
             limit: Some(u64::MAX),
         };
         let (rows, rest) = blocking(move || {
@@ -108,7 +108,8 @@ impl Replication {
         sender: &mut StreamSender,
         inbox: &mut Inbox,
     ) -> Result<()> {
-        // This commit's id lets the standby recognize this history later.
+        // Make an empty commit and put its id into the snapshot's position. The id later shows
+        // whether the standby is on this cluster's history.
         let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
@@ -240,7 +241,8 @@ impl Replication {
         }
     }
 
-    /// Loads the archive's latest rows. Returns their checkpoint if the primary's stream continues from there.
+    /// Loads the latest rows from the `--seed-from` archive. Returns the checkpoint of those rows
+    /// if streaming from the primary can continue there.
     async fn load_archive(&self, run: u64) -> Result<Option<Checkpoint>> {
         let Some((location, key_file)) = self.config.seed_archive.clone() else { return Ok(None) };
         let (sender, mut pages) = mpsc::channel::<Rows>(4);
@@ -267,7 +269,8 @@ impl Replication {
         let record = self.record().ok_or_else(superseded)?;
         let timeline =
             record.state.history().last().filter(|timeline| timeline.id.primary == owner);
-        // The first timeline includes everything that its cluster wrote before it had standbys.
+        // The archive must end within the current timeline. That always holds for the first
+        // timeline, which includes everything that the cluster wrote before it had standbys.
         let continues =
             |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
                 timeline.fork.is_none() || tip.watermark >= timeline.start.watermark

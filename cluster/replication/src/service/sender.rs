@@ -19,7 +19,8 @@ use crate::state::ForkCheck;
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Subscription};
 
-/// The pause between two reads of the journals, while there are commits and while there are none.
+/// The pause between two reads of the journals while commits are arriving. `IDLE_INTERVAL` applies
+/// otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after a commit the stream counts as busy.
@@ -76,7 +77,9 @@ impl Replication {
         }
     }
 
-    /// `last_write` is that of the position's checkpoint, so it is not before the checkpoint's snapshot.
+    /// Fails unless `position` is on this cluster's journal history. `last_write` comes from the
+    /// checkpoint that contains `position`, so it is at or after the snapshot that the standby was
+    /// seeded from.
     async fn check_on_history(
         &self,
         position: &StreamPosition,
@@ -94,7 +97,9 @@ impl Replication {
         self.store.present().await?;
         let mut verdict = judge().await?;
         if verdict == Verdict::Behind {
-            // On the position's own history, a new commit comes after it in time and in its journal.
+            // Make an empty commit to distinguish a lagging node from a rolled-back cluster. If
+            // `position` is on this cluster's history, the new commit comes after it, both by
+            // timestamp and in its journal.
             let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
             verdict = match touched.commit {
                 Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,
@@ -134,7 +139,8 @@ impl Replication {
             self.check_header(header)?;
             wire::check_versions(self.active_version(), header.supported_version)?;
             self.store.reach(self.now()).await?;
-            // A checkpoint from before cluster version 3 gets its heads here.
+            // A checkpoint from before cluster version 3 lacks the journals' last commit timestamps
+            // (heads), so add them.
             if self.store.lacks_heads(&cursor.1.end().position) {
                 let end = cursor.1.end().clone();
                 let position = self.store.with_heads(end.position.clone()).await?;

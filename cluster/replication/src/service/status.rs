@@ -90,7 +90,8 @@ impl Replication {
         )
     }
 
-    /// `known` is the timeline that the receiver is known to have reached.
+    /// Builds this cluster's summary for a peer. `known` is the latest timeline that the peer is
+    /// known to have reached.
     pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
         let complete = self.complete(&record.state);
         Summary {
@@ -138,8 +139,8 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // A removal is shown only once it is stored, so that a failover after seeing it gives a
-            // new global id.
+            // Show a removal only once it is stored. An operator who sees it and then fails over
+            // can rely on the cluster getting a new global id.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());
