@@ -7,9 +7,10 @@
 //! continues where the old leader stopped, with the same floor instead of one at the ceiling. That
 //! is safe only if no leader has decided or closed anything since:
 //!
-//! - The successor's term is the next one. A leader in between could have closed timestamps without an append.
-//! - The journal ends where the handover says. If the transfer fails, the old leader resumes without a ceiling, so it must
-//!   append before it commits, votes, aborts or closes a timestamp.
+//! - The successor's term is the next one. A leader in between could have closed timestamps without
+//!   an append.
+//! - The journal ends where the handover says. If the transfer fails, the old leader resumes
+//!   without a ceiling, so it must append before it commits, votes, aborts or closes a timestamp.
 //!
 //! Aborts that were final because of the ceiling stay final, because the outcomes are handed over
 //! too. Entries that exceed the size limit are left out and raise the floor, as on eviction.
@@ -17,8 +18,9 @@
 //!
 //! # A failed transfer, step by step
 //!
-//! A hands over to B at term 3 and position 70, but the message that starts B's election is lost. A resumes and commits T at
-//! position 71. Then A crashes and B wins term 4. B's handover lacks T, and B discards it because the journal ends at 71.
+//! A hands over to B at term 3 and position 70, but the message that starts B's election is lost. A
+//! resumes and commits T at position 71. Then A crashes and B wins term 4. B's handover lacks T,
+//! and B discards it because the journal ends at 71.
 
 use std::sync::Arc;
 

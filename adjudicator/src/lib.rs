@@ -1,7 +1,7 @@
 //! Detects conflicts and assigns commit timestamps.
 //!
-//! One adjudicator serves one shard of the key space, on the node that leads the shard's journal. It
-//! is a state machine without I/O, and has no durable state of its own. All its votes and closed
+//! One adjudicator serves one shard of the key space, on the node that leads the shard's journal.
+//! It is a state machine without I/O, and has no durable state of its own. All its votes and closed
 //! timestamps stay under a *ceiling* in the journal, which becomes its successor's *floor*.
 //!
 //! ```text

@@ -1,4 +1,5 @@
-//! Runs the [`Coordinator`] of one commit: performs its sends and timeouts, and feeds it the replies.
+//! Runs the [`Coordinator`] of one commit: performs its sends and timeouts, and feeds it the
+//! replies.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Sends a request to a shard's current leader: to its local task, or by RPC to another node.
 //!
-//! A request that certainly had no effect is retried until a leader takes it. A commit that may have
-//! arrived is never resent here: its outcome is *unknown*, and the coordinator decides what follows.
+//! A request that certainly had no effect is retried until a leader takes it. A commit that may
+//! have arrived is never resent here: its outcome is *unknown*, and the coordinator decides what
+//! follows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,8 @@
 //! Back-pressure: the bytes that journals have delivered and subscribers have not yet applied.
 //!
-//! Each journal has its own limit. With a shared one, a journal that is ahead could fill it while the merge waits for a
-//! journal that is behind. The journal furthest behind has nothing buffered, so it can always deliver.
+//! Each journal has its own limit. With a shared one, a journal that is ahead could fill it while
+//! the merge waits for a journal that is behind. The journal furthest behind has nothing buffered,
+//! so it can always deliver.
 
 use std::collections::BTreeMap;
 use std::task::Waker;

@@ -14,7 +14,8 @@ use crate::hba::HbaRules;
 pub type Validate =
     Arc<dyn Fn(&str, &str, bool) -> Result<(String, String), SqlError> + Send + Sync>;
 
-/// Delivers a CancelRequest (process id and key) for a session of another node. Resolves within a bounded time.
+/// Delivers a CancelRequest (process id and key) for a session of another node. Resolves within a
+/// bounded time.
 pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The server's TLS configuration and certificate.

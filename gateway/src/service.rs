@@ -176,7 +176,8 @@ impl Gateway {
         self.shared.admission.unauthenticated()
     }
 
-    /// Resolves when no client has connected or been logging in for `period`, counted from now at the earliest.
+    /// Resolves when no client has connected or been logging in for `period`, counted from now at
+    /// the earliest.
     pub async fn until_no_new_connections(&self, period: Duration) {
         loop {
             let (since, is_logging_in) = (Instant::now(), self.unauthenticated() > 0);

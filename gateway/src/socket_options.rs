@@ -1,4 +1,5 @@
-//! TCP options of client sockets. An option that the system rejects only delays the detection of a dead peer.
+//! TCP options of client sockets. An option that the system rejects only delays the detection of a
+//! dead peer.
 
 use std::any::Any;
 use std::time::Duration;

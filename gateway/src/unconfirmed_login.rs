@@ -1,4 +1,5 @@
-//! Logins on a node that cannot confirm that its roles and databases are current, as when it has no quorum.
+//! Logins on a node that cannot confirm that its roles and databases are current, as when it has no
+//! quorum.
 //!
 //! Stale reads must stay available on such a node, so the login is checked against its local
 //! catalog. It is checked again when the node has caught up, and the session is terminated if its

@@ -4,7 +4,8 @@
 //! `fdatasync` of the same size, into a file that is preallocated the same way. The WAL should
 //! reach at least 0.9 of the baseline's rate.
 //!
-//! Run with `cargo bench -p journal`; set `TMPDIR` to a directory on the disk that is to be measured.
+//! Run with `cargo bench -p journal`; set `TMPDIR` to a directory on the disk that is to be
+//! measured.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints what it found")]
 

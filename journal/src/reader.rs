@@ -1,4 +1,5 @@
-//! Reads committed entries by position, for consumers that pull at their own pace, such as the archiver.
+//! Reads committed entries by position, for consumers that pull at their own pace, such as the
+//! archiver.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -50,8 +51,8 @@ impl PositionIndex {
 }
 
 impl Node {
-    /// The next committed entries after `position`: empty if there are none yet, `None` if they were trimmed. It sees every
-    /// entry that was delivered to the sink. Blocks on the disk.
+    /// The next committed entries after `position`: empty if there are none yet, `None` if they
+    /// were trimmed. It sees every entry that was delivered to the sink. Blocks on the disk.
     pub fn read_after(
         &self,
         journal: JournalId,
@@ -79,8 +80,9 @@ impl Node {
         Some(self.running.get(&journal)?.machine.end())
     }
 
-    /// A position at or shortly before `position` that [`Node::read_after`] can start from, and the timestamp of the last
-    /// commit up to there, even if that commit was trimmed. `None` if `position` was trimmed.
+    /// A position at or shortly before `position` that [`Node::read_after`] can start from, and the
+    /// timestamp of the last commit up to there, even if that commit was trimmed. `None` if
+    /// `position` was trimmed.
     pub fn trim_point_before(
         &self,
         journal: JournalId,

@@ -15,8 +15,8 @@
 //! after different entries. On the other survivors the entry only prevents voting under the old
 //! configuration.
 //!
-//! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and repeats the edit from it
-//! after a crash.
+//! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and
+//! repeats the edit from it after a crash.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -116,7 +116,8 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
     Ok((summary, first_later))
 }
 
-/// The entry without its commits above the cut. One that loses all of them becomes a ceiling, to keep its position.
+/// The entry without its commits above the cut. One that loses all of them becomes a ceiling, to
+/// keep its position.
 fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
     let mut entry = from_log_entry(stored).map_err(io::Error::other)?;
     if let EntryPayload::Normal(proposal) = &entry.payload
@@ -198,7 +199,8 @@ impl StoppedLog {
         })
     }
 
-    /// Replaces the tail durably. May be repeated with the same arguments until a Raft group has run on the log.
+    /// Replaces the tail durably. May be repeated with the same arguments until a Raft group has
+    /// run on the log.
     pub fn rewrite(
         &self,
         journal: JournalId,

@@ -1,4 +1,5 @@
-//! Planned leader transfers. Roles that keep state at the leader pass it on before the successor's election starts.
+//! Planned leader transfers. Roles that keep state at the leader pass it on before the successor's
+//! election starts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ pub type TransferGuard = Box<dyn Send>;
 
 /// A role whose state follows a journal's leadership.
 pub trait LeaderState: Send + Sync {
-    /// Stops changing the state and sends it to `to`. Resolves within a bounded time; the transfer goes on even if sending failed.
+    /// Stops changing the state and sends it to `to`. Resolves within a bounded time; the transfer
+    /// goes on even if sending failed.
     fn hand_over(self: Arc<Self>, journal: JournalId, to: u64) -> BoxFuture<TransferGuard>;
 }
 

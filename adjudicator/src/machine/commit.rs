@@ -229,8 +229,8 @@ impl Adjudicator {
         }
     }
 
-    /// Answers a coordinator whose reply was lost. *Not committed* is a guarantee, like an abort, so
-    /// without a definite record it needs abort authority.
+    /// Answers a coordinator whose reply was lost. *Not committed* is a guarantee, like an abort,
+    /// so without a definite record it needs abort authority.
     pub(super) fn on_status_query(
         &mut self,
         now: ClockReading,

@@ -11,8 +11,8 @@
 //! # A failover, step by step
 //!
 //! Leader A has a ceiling of 2.0 s when a partition cuts it off at 1.5 s. B is elected and takes
-//! 2.0 s as its floor. A has not noticed, and closes 1.8 s for a local reader. That holds, because B
-//! commits only above 2.0 s. To close 2.1 s, A must append a new ceiling. The append fails, and A
+//! 2.0 s as its floor. A has not noticed, and closes 1.8 s for a local reader. That holds, because
+//! B commits only above 2.0 s. To close 2.1 s, A must append a new ceiling. The append fails, and A
 //! steps down.
 //!
 //! Upholds: F1, F2, A1

@@ -1,7 +1,7 @@
 //! The adjudicator of one shard, as a state machine without I/O.
 //!
-//! [`Adjudicator::step`] takes a clock reading and an [`Input`], and produces [`Output`]s. This file
-//! holds the state. Each submodule adds the handlers for one part of the protocol:
+//! [`Adjudicator::step`] takes a clock reading and an [`Input`], and produces [`Output`]s. This
+//! file holds the state. Each submodule adds the handlers for one part of the protocol:
 //!
 //! | module | part |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! An open archive: its manifest, and the operations that any process may perform on it. All of them block.
+//! An open archive: its manifest, and the operations that any process may perform on it. All of
+//! them block.
 
 use std::fmt;
 use std::path::Path;

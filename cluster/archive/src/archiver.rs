@@ -1,7 +1,8 @@
 //! The archive's single writer: ships the commit stream as log layers, and maintains them.
 //!
-//! [`Archiver::ship`] and [`Archiver::maintain`] are blocking steps for two threads, so a long snapshot does not delay
-//! the log. Each starts from the manifest, and can be retried after any error.
+//! [`Archiver::ship`] and [`Archiver::maintain`] are blocking steps for two threads, so a long
+//! snapshot does not delay the log. Each starts from the manifest, and can be retried after any
+//! error.
 
 mod maintenance;
 

@@ -1,8 +1,10 @@
 //! Chooses the archive's next maintenance job from its manifest. No I/O.
 //!
-//! - Log layers are merged in tiers, so an instant needs a number of layers that is logarithmic in the log's length.
-//! - A snapshot is due when the log since the last one is as large as that one. This bounds a restore to about twice the
-//!   database, and keeps the space for snapshots proportional to the log.
+//! - Log layers are merged in tiers, so an instant needs a number of layers that is logarithmic in
+//!   the log's length.
+//! - A snapshot is due when the log since the last one is as large as that one. This bounds a
+//!   restore to about twice the database, and keeps the space for snapshots proportional to the
+//!   log.
 
 use std::sync::Arc;
 

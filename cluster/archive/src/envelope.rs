@@ -5,8 +5,8 @@
 //! body    length (4) │ LZ4 block             or that in AES-256-GCM: nonce (12) │ ciphertext │ tag (16)
 //! ```
 //!
-//! Checksum and encryption key depend on the archive's id, the object's name and the frame's offset, so a frame is
-//! valid in one place only.
+//! Checksum and encryption key depend on the archive's id, the object's name and the frame's
+//! offset, so a frame is valid in one place only.
 
 use std::io::Read;
 use std::path::Path;

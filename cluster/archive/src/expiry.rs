@@ -1,4 +1,5 @@
-//! The time by which data expires. Expiry cannot be undone, so it does not follow a jump of the clock.
+//! The time by which data expires. Expiry cannot be undone, so it does not follow a jump of the
+//! clock.
 //!
 //! The *confirmed time* moves towards the wall time at the archive's end, but at most a few times
 //! as fast as the archiver's monotonic clock runs. It keeps up with a correct clock, catches up

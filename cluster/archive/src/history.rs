@@ -1,10 +1,12 @@
 //! Decides whether a position of the commit stream lies on the history that a node's journals hold.
 //!
-//! A copied or rolled-back data directory has the cluster id of its original and reuses its journal positions. If the
-//! clock went back, it also reuses its range of timestamps. Only the commits differ. A position is on a history if:
+//! A copied or rolled-back data directory has the cluster id of its original and reuses its journal
+//! positions. If the clock went back, it also reuses its range of timestamps. Only the commits
+//! differ. A position is on a history if:
 //!
 //! 1. every journal reaches the position;
-//! 2. no commit up to the position is later than its watermark, because the stream would skip that commit;
+//! 2. no commit up to the position is later than its watermark, because the stream would skip that
+//!    commit;
 //! 3. each journal's last commit up to the watermark is the one in the position's [`JournalHeads`].
 //!
 //! ```text
@@ -12,11 +14,13 @@
 //!  rolled back                 └─ c2 ────── ceiling ─ ceiling ─ c3
 //! ```
 //!
-//! Here c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on a node that lags. After
-//! [`Verdict::Behind`] the caller therefore makes a commit on the source. On the position's own history that commit comes
-//! after the position, and on another history it does not.
+//! Here c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on
+//! a node that lags. After [`Verdict::Behind`] the caller therefore makes a commit on the source.
+//! On the position's own history that commit comes after the position, and on another history it
+//! does not.
 //!
-//! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit of all journals.
+//! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit
+//! of all journals.
 
 use protocol::journal::JournalEntry;
 use protocol::{JournalId, Timestamp};

@@ -121,7 +121,8 @@ impl Image {
         Ok(Merge::new(cursors?, direction))
     }
 
-    /// Checks that every file exists with its size, and verifies the checksums of up to `budget_bytes` of them.
+    /// Checks that every file exists with its size, and verifies the checksums of up to
+    /// `budget_bytes` of them.
     pub(crate) fn check(&self, mut budget_bytes: u64) -> Result<()> {
         let store = self.objects.store();
         let sizes: HashMap<String, u64> = store.list(layer::FOLDER)?.into_iter().collect();

@@ -5,8 +5,8 @@
 //! block    records: key, timestamp, change (postcard)
 //! ```
 //!
-//! A record holds the *cumulative* change of its key since the layer's start. A read at T therefore needs one record per
-//! layer, the last at or before T, however often a counter was incremented.
+//! A record holds the *cumulative* change of its key since the layer's start. A read at T therefore
+//! needs one record per layer, the last at or before T, however often a counter was incremented.
 
 mod bloom;
 mod cursor;

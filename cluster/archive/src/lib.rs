@@ -5,28 +5,33 @@
 //!  storage ───first snapshot──────┘          (object store)                └▶ clone: read on demand
 //! ```
 //!
-//! An archive is an LSM tree that keeps its history. A *snapshot layer* holds every row at one timestamp, a *log layer*
-//! every change in a time range, and both are sorted by key. The database at time T is the merge of the last snapshot
-//! before T with the log layers up to T, so nothing is ever replayed.
+//! An archive is an LSM tree that keeps its history. A *snapshot layer* holds every row at one
+//! timestamp, a *log layer* every change in a time range, and both are sorted by key. The database
+//! at time T is the merge of the last snapshot before T with the log layers up to T, so nothing is
+//! ever replayed.
 //!
 //! # Rules
 //!
-//! 1. Objects are created once and never changed, unless they are damaged. A layer counts only when the manifest names it.
+//! 1. Objects are created once and never changed, unless they are damaged. A layer counts only when
+//!    the manifest names it.
 //! 2. The manifest changes by numbered, create-only edits. That orders all writers without a lock.
 //! 3. An archiver first claims a new epoch, which fences its predecessor.
-//! 4. A log layer and the journal positions it ends at are one edit, so each commit is archived exactly once.
+//! 4. A log layer and the journal positions it ends at are one edit, so each commit is archived
+//!    exactly once.
 //! 5. A layer is deleted only after an edit has dropped its last reference. Readers pin first.
-//! 6. Damage never changes a result. A time that needs a lost object is refused, and other times are not.
+//! 6. Damage never changes a result. A time that needs a lost object is refused, and other times
+//!    are not.
 //!
 //! # A worked example, with a crash
 //!
-//! Node 1 archives in epoch 4, up to time 100. It uploads a layer for (100, 101] and stalls before the edit. Node 2 hears
-//! no reports, claims epoch 5, reads its own journals from the manifest's positions and appends (100, 104]. It also deletes
-//! node 1's layer, which is of an old epoch and not referenced. Node 1 wakes up, finds its edit's number taken, reads the
-//! claim and stops.
+//! Node 1 archives in epoch 4, up to time 100. It uploads a layer for (100, 101] and stalls before
+//! the edit. Node 2 hears no reports, claims epoch 5, reads its own journals from the manifest's
+//! positions and appends (100, 104]. It also deletes node 1's layer, which is of an old epoch and
+//! not referenced. Node 1 wakes up, finds its edit's number taken, reads the claim and stops.
 //!
-//! `manifest`, `compaction` and `service::election` decide without I/O. [`Archiver`] performs one blocking step at a time
-//! and reads no clock, so the simulation in `tests/` runs it unchanged. Only [`service`] has timers.
+//! `manifest`, `compaction` and `service::election` decide without I/O. [`Archiver`] performs one
+//! blocking step at a time and reads no clock, so the simulation in `tests/` runs it unchanged.
+//! Only [`service`] has timers.
 
 mod archive;
 mod archiver;

@@ -9,8 +9,9 @@
 //!                  cutoff
 //! ```
 //!
-//! Within a *span* no commit is missing; time without commits needs no layer. A span can be restored from its first
-//! snapshot on. No log layer straddles a snapshot. A *pin* keeps the layers of one timestamp, whatever happens to the rest.
+//! Within a *span* no commit is missing; time without commits needs no layer. A span can be
+//! restored from its first snapshot on. No log layer straddles a snapshot. A *pin* keeps the layers
+//! of one timestamp, whatever happens to the rest.
 
 mod edit;
 mod log;

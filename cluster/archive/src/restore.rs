@@ -1,6 +1,8 @@
-//! Builds the storage of a new cluster from an archive: all rows for a restore, the system tables for a clone.
+//! Builds the storage of a new cluster from an archive: all rows for a restore, the system tables
+//! for a clone.
 //!
-//! Both can be repeated with the same arguments after any failure, and continue after the last durable key.
+//! Both can be repeated with the same arguments after any failure, and continue after the last
+//! durable key.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
@@ -72,7 +74,8 @@ fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
     }
 }
 
-/// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when layers are compacted away.
+/// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when
+/// layers are compacted away.
 pub fn with_pin<T>(
     archive: &Archive,
     name: &str,
@@ -103,7 +106,8 @@ pub fn with_pin<T>(
     result.map_err(|error| nearest::explain(archive, at, error))
 }
 
-/// Loads the database as of `at` into `engine`. `name` is a unique name for the pin that protects it meanwhile.
+/// Loads the database as of `at` into `engine`. `name` is a unique name for the pin that protects
+/// it meanwhile.
 pub fn restore(
     archive: &Archive,
     name: &str,

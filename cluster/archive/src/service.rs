@@ -1,4 +1,5 @@
-//! Backup on a running node: follows the cluster's settings, keeps unarchived journal entries, and archives when elected.
+//! Backup on a running node: follows the cluster's settings, keeps unarchived journal entries, and
+//! archives when elected.
 //!
 //! The archiver broadcasts a report twice a second. It gives the other nodes their trim positions
 //! and their status, and keeps them from taking over. The periodic work in this file never waits
@@ -464,7 +465,8 @@ impl BackupService {
         Ok((at, blocking(move || Digest::of_storage(&*rows, at)).await?))
     }
 
-    /// Before a clean stop: archives the last commits, if this node archives and the store answers in time.
+    /// Before a clean stop: archives the last commits, if this node archives and the store answers
+    /// in time.
     pub async fn finish(&self) {
         let Some(archiver) = self.state.lock().archiver.clone() else { return };
         // Without a quorum, the commits that storage has applied can still be archived.

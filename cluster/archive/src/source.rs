@@ -1,4 +1,5 @@
-//! The cluster that is archived, as one of its nodes sees it, and which of its rows belong in a backup.
+//! The cluster that is archived, as one of its nodes sees it, and which of its rows belong in a
+//! backup.
 
 use std::sync::Arc;
 
@@ -107,7 +108,8 @@ impl Source {
     }
 }
 
-/// Visits the archived rows as of `at` in key order. Each page is a new scan, so a slow visitor pins no engine files.
+/// Visits the archived rows as of `at` in key order. Each page is a new scan, so a slow visitor
+/// pins no engine files.
 pub fn scan(
     rows: &dyn ReadStorage,
     at: Timestamp,

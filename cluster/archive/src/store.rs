@@ -17,10 +17,12 @@ use crate::error::Result;
 
 /// Immutable objects by name, with read-after-write consistency. It displays as its URL.
 pub trait Store: std::fmt::Display + Send + Sync {
-    /// Atomically and durably creates an object; `false` if the name is taken. After an error it may exist, or appear later.
+    /// Atomically and durably creates an object; `false` if the name is taken. After an error it
+    /// may exist, or appear later.
     fn create(&self, name: &str, bytes: Bytes) -> Result<bool>;
 
-    /// Reads an object or a part of it; the result is shorter if the object is. Fails with [`crate::Error::Missing`].
+    /// Reads an object or a part of it; the result is shorter if the object is. Fails with
+    /// [`crate::Error::Missing`].
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes>;
 
     /// Full names and sizes of the objects in a folder, in any order.

@@ -1,6 +1,8 @@
-//! The commit stream: a cursor that pulls the merged history of all journals at its consumer's pace.
+//! The commit stream: a cursor that pulls the merged history of all journals at its consumer's
+//! pace.
 //!
-//! It runs the crossbar's merge on its own, so it sees the same order as storage and can never stall it.
+//! It runs the crossbar's merge on its own, so it sees the same order as storage and can never
+//! stall it.
 
 mod position;
 
@@ -124,7 +126,8 @@ fn broken(error: MergeError) -> Error {
 }
 
 impl CommitStream {
-    /// The position must lie on the history of the journals that are read; see [`crate::Source::judge`].
+    /// The position must lie on the history of the journals that are read; see
+    /// [`crate::Source::judge`].
     pub fn new(position: StreamPosition) -> CommitStream {
         let merge = Merge::new(&position.positions, position.watermark);
         CommitStream { merge, read_up_to: position.positions.clone(), position }
@@ -134,8 +137,9 @@ impl CommitStream {
         &self.position
     }
 
-    /// The next commits in order, until the stream has passed `watermark` or they take about `max_bytes` of memory.
-    /// Local storage must have reached `watermark`. Commits with equal timestamps are never separated.
+    /// The next commits in order, until the stream has passed `watermark` or they take about
+    /// `max_bytes` of memory. Local storage must have reached `watermark`. Commits with equal
+    /// timestamps are never separated.
     pub fn pull(
         &mut self,
         journals: &dyn JournalReader,

@@ -92,8 +92,9 @@ impl Target {
     }
 }
 
-/// RFC 3339, or a date and a time of day followed by a zone: an offset, `UTC`, or a name such as `Europe/Berlin`.
-/// Other abbreviations are ambiguous, and so is a local time that a change of the clocks skips or repeats.
+/// RFC 3339, or a date and a time of day followed by a zone: an offset, `UTC`, or a name such as
+/// `Europe/Berlin`. Other abbreviations are ambiguous, and so is a local time that a change of the
+/// clocks skips or repeats.
 fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     let is_letter = |one: char| one.is_ascii_alphabetic();
     let is_offset = |zone: &str| zone.starts_with(['+', '-']);

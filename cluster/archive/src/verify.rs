@@ -1,4 +1,5 @@
-//! Verifies an archive: the checksums of all its objects, and a real restore whose rows are compared.
+//! Verifies an archive: the checksums of all its objects, and a real restore whose rows are
+//! compared.
 
 use std::collections::HashMap;
 use std::sync::Arc;

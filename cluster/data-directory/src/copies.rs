@@ -14,7 +14,8 @@
 //! | `quorate cluster detach` | gives it a cluster id of its own; the next start drops the standbys and the archive |
 //! | `quorate node confirm-move` | clears the recorded location, so that it counts as the original |
 //!
-//! Writing this file is the commit point of a detach. Every later step is repeated by each start until it is complete.
+//! Writing this file is the commit point of a detach. Every later step is repeated by each start
+//! until it is complete.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,5 @@
-//! The data directory: its lock, its identity file, and the file through which commands find the running node.
+//! The data directory: its lock, its identity file, and the file through which commands find the
+//! running node.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
@@ -34,7 +35,8 @@ pub const PASSWORD_FILE: &str = "admin-password";
 pub struct Running {
     pub pid: u32,
     pub sql_addr: String,
-    /// The host that local clients connect to, which differs from a wildcard or resolved `sql_addr`.
+    /// The host that local clients connect to, which differs from a wildcard or resolved
+    /// `sql_addr`.
     #[serde(default)]
     pub sql_host: Option<String>,
     pub http_addr: String,
@@ -128,8 +130,8 @@ impl DirectoryLock {
             .map_err(|error| from_io(&self.identity_file, "remove", &error))
     }
 
-    /// Opens the directory of a node that a cluster has just admitted. The identity replaces that of a concurrent
-    /// `quorate init`, or of an ephemeral node that has left.
+    /// Opens the directory of a node that a cluster has just admitted. The identity replaces that
+    /// of a concurrent `quorate init`, or of an ephemeral node that has left.
     pub fn open_admitted(
         self,
         config: &ClusterConfig,
@@ -375,7 +377,8 @@ fn is_empty(path: &Path) -> Result<bool, Exit> {
     Ok(entries.all(|entry| entry.is_ok_and(|entry| is_allowed(entry.file_name()))))
 }
 
-/// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds for an instant.
+/// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds
+/// for an instant.
 fn lock_exclusively(file: &File) -> rustix::io::Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let begun = std::time::Instant::now();

@@ -1,7 +1,7 @@
 //! Decides whether a node that has a `--join` list may create a new cluster.
 //!
-//! The first node of a cluster looks new again when its disk is replaced, and the command that initialized it may run again.
-//! So the node asks every address in the list first:
+//! The first node of a cluster looks new again when its disk is replaced, and the command that
+//! initialized it may run again. So the node asks every address in the list first:
 //!
 //! | answer | after `quorate init` | with `--init` |
 //! | --- | --- | --- |

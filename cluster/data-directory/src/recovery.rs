@@ -316,7 +316,8 @@ impl Recovery {
     }
 }
 
-/// Stops the node's roles and stores the order. Returns the restart that continues with [`Recovery::resume`].
+/// Stops the node's roles and stores the order. Returns the restart that continues with
+/// [`Recovery::resume`].
 pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> Exit {
     member.shutdown().await;
     let record = Record {

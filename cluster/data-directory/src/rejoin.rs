@@ -1,14 +1,18 @@
 //! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
 //!
-//! 1. A peer confirms that the cluster can do without the node ([`membership::replacement`]). Otherwise nothing changes.
-//! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it again, and restarts.
-//! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A crash repeats this step.
+//! 1. A peer confirms that the cluster can do without the node ([`membership::replacement`]).
+//!    Otherwise nothing changes.
+//! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it
+//!    again, and restarts.
+//! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A
+//!    crash repeats this step.
 //!
-//! With `--ca-dir` or `--insecure` the new id is the next unused one. A node that cannot issue itself a certificate keeps
-//! the one that it has, and gets a [successor id](protocol::node_id).
+//! With `--ca-dir` or `--insecure` the new id is the next unused one. A node that cannot issue
+//! itself a certificate keeps the one that it has, and gets a [successor id](protocol::node_id).
 //!
-//! A first node that was wiped and has no `--join` cannot know its cluster, and creates another. Its peers notice that and
-//! claim the address, and it takes steps 2 and 3 if it has only just started and no client has written to it.
+//! A first node that was wiped and has no `--join` cannot know its cluster, and creates another.
+//! Its peers notice that and claim the address, and it takes steps 2 and 3 if it has only just
+//! started and no client has written to it.
 
 mod monitor;
 

@@ -44,7 +44,8 @@ impl MembershipChanges {
         self.is_enabled.load(Ordering::Acquire)
     }
 
-    /// Commits the writes that `decide` derives from the current table. It is called again after a conflict.
+    /// Commits the writes that `decide` derives from the current table. It is called again after a
+    /// conflict.
     pub async fn transact<T>(
         &self,
         decide: impl Fn(&MembershipSnapshot) -> Result<(Vec<Write>, T), ChangeError>,
@@ -97,7 +98,8 @@ impl MembershipChanges {
         }
     }
 
-    /// Commits an operator's command and returns a message for the operator. It takes effect asynchronously.
+    /// Commits an operator's command and returns a message for the operator. It takes effect
+    /// asynchronously.
     pub async fn execute(&self, command: &Command) -> Result<String, ChangeError> {
         match forwarding::forward(&self.context, command).await {
             Some(answer) => answer,

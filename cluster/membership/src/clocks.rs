@@ -281,7 +281,8 @@ impl ClockSync {
         }
     }
 
-    /// At start: makes the clock resume from the journals' highest timestamp if the wall clock was set back.
+    /// At start: makes the clock resume from the journals' highest timestamp if the wall clock was
+    /// set back.
     pub async fn resume_from(&self, floor: Timestamp) {
         if !self.membership.is_multi_node() {
             if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {

@@ -1,14 +1,17 @@
-//! Finalizing an upgrade: raising the cluster version once every node runs a binary that supports it.
+//! Finalizing an upgrade: raising the cluster version once every node runs a binary that supports
+//! it.
 //!
 //! Any node can coordinate, and every step can be repeated:
 //!
 //! 1. Ask all nodes which version they support.
-//! 2. *Prepare* each: it marks its data directory, which older binaries then refuse, and stops admitting older binaries.
-//! 3. Commit a transaction that checks that no other node has joined meanwhile. Joins conflict with it.
+//! 2. *Prepare* each: it marks its data directory, which older binaries then refuse, and stops
+//!    admitting older binaries.
+//! 3. Commit a transaction that checks that no other node has joined meanwhile. Joins conflict with
+//!    it.
 //! 4. *Activate* each: it stores the version and starts using the new formats.
 //!
-//! No node uses a new format before all are prepared. If the coordinator crashes, a prepared node takes over, and a node
-//! that missed step 4 learns the version from the others.
+//! No node uses a new format before all are prepared. If the coordinator crashes, a prepared node
+//! takes over, and a node that missed step 4 learns the version from the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,8 +7,9 @@
 //!              └──── decommission ──▲
 //! ```
 //!
-//! A command only records the desired state; the placement reconciler and the affected node act on it. Commands are
-//! idempotent. Each also writes the settings row, so concurrent commands conflict and are serialized.
+//! A command only records the desired state; the placement reconciler and the affected node act on
+//! it. Commands are idempotent. Each also writes the settings row, so concurrent commands conflict
+//! and are serialized.
 
 use protocol::transaction::Write;
 use serde::{Deserialize, Serialize};

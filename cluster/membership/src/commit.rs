@@ -1,7 +1,9 @@
-//! The node's commit path: admission checks, batching, submission to the adjudicators, and in-doubt resolution.
+//! The node's commit path: admission checks, batching, submission to the adjudicators, and in-doubt
+//! resolution.
 //!
-//! If an adjudicator fails before it answers, the outcome is recovered from its successor and from what storage has applied. A
-//! client is told "unknown" only when that times out or the node has lost its quorum.
+//! If an adjudicator fails before it answers, the outcome is recovered from its successor and from
+//! what storage has applied. A client is told "unknown" only when that times out or the node has
+//! lost its quorum.
 
 mod batching;
 mod key_guard;
@@ -28,7 +30,8 @@ use crate::member::Context;
 /// The time limit for resolving an in-doubt commit.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
-/// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's floor.
+/// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's
+/// floor.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// A commit is reported as unknown after this long without a quorum. A commit that was never sent
 /// to an adjudicator is refused sooner.
@@ -101,7 +104,8 @@ impl CommitService {
     }
 }
 
-/// The commit timestamp, if the transaction committed by `up_to`. The outer `None` means that storage cannot tell.
+/// The commit timestamp, if the transaction committed by `up_to`. The outer `None` means that
+/// storage cannot tell.
 async fn delivered(
     storage: Arc<Storage>,
     id: TransactionId,

@@ -7,9 +7,10 @@
 //! | `monitor` | takes the samples; gives up leadership and stays out of elections while the disk is sick |
 //! | `forwarding` | forwards drain and undrain commands to a peer with a healthy disk |
 //!
-//! Example: the leader's file system freezes. Its WAL writer finishes nothing for two seconds, while the heartbeats of the
-//! followers report no such wait. The leader asks a follower to stand for election, which takes no write of its own, and
-//! the followers elect that one. When the write returns, the node catches up, and ten seconds later it may lead again.
+//! Example: the leader's file system freezes. Its WAL writer finishes nothing for two seconds,
+//! while the heartbeats of the followers report no such wait. The leader asks a follower to stand
+//! for election, which takes no write of its own, and the followers elect that one. When the write
+//! returns, the node catches up, and ten seconds later it may lead again.
 
 pub(crate) mod detector;
 pub(crate) mod forwarding;
@@ -17,7 +18,8 @@ pub(crate) mod monitor;
 
 use serde::{Deserialize, Serialize};
 
-/// The condition of a node's disk. See [`crate::Member::disk_health`] and [`crate::heartbeat::Heartbeats::disk_health`].
+/// The condition of a node's disk. See [`crate::Member::disk_health`] and
+/// [`crate::heartbeat::Heartbeats::disk_health`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskHealth {

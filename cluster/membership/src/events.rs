@@ -1,4 +1,5 @@
-//! Derives the events of `sys.events` from the difference between the recorded state of the cluster and an observation. No I/O.
+//! Derives the events of `sys.events` from the difference between the recorded state of the cluster
+//! and an observation. No I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Wire compatibility of the messages between nodes.
 //!
-//! Each line of `golden/messages-1.txt` holds a kind, the encoded bytes and the value as JSON. Postcard is positional, so moving
-//! a field or variant, here or in openraft, silently changes the encoding. Lines may be added but never changed.
+//! Each line of `golden/messages-1.txt` holds a kind, the encoded bytes and the value as JSON.
+//! Postcard is positional, so moving a field or variant, here or in openraft, silently changes the
+//! encoding. Lines may be added but never changed.
 
 use adjudicator::remote::{ShardRequest, ShardResponse};
 use journal::group::early_commit::Synced;

@@ -1,4 +1,5 @@
-//! Sends a shard's conflict history to the successor in a planned leader transfer. The rules are in [`adjudicator::handover`].
+//! Sends a shard's conflict history to the successor in a planned leader transfer. The rules are in
+//! [`adjudicator::handover`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Node heartbeats: once a second every node polls every other. These are separate from Raft's heartbeats.
+//! Node heartbeats: once a second every node polls every other. These are separate from Raft's
+//! heartbeats.
 //!
 //! | a heartbeat gives | used for |
 //! | --- | --- |
@@ -10,7 +11,8 @@
 //! | its watermark | avoiding lagging replicas |
 //! | the caller's state | draining a node whose disk keeps it from applying the change |
 //!
-//! The last three follow the [`Heartbeat`] as trailing bytes, which older releases neither send nor read.
+//! The last three follow the [`Heartbeat`] as trailing bytes, which older releases neither send nor
+//! read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -144,8 +146,9 @@ impl Heartbeats {
         Some(self.last_response(node)?.progress?.disk.health)
     }
 
-    /// Whether leadership may be moved to a peer: it has answered in the last round, is neither starting nor stopping, and
-    /// has not had a sick disk lately. Raft cannot cancel a transfer, so a failed one costs an election and the row locks.
+    /// Whether leadership may be moved to a peer: it has answered in the last round, is neither
+    /// starting nor stopping, and has not had a sick disk lately. Raft cannot cancel a transfer, so
+    /// a failed one costs an election and the row locks.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
         let is_willing = |progress: Progress| !progress.disk.is_on_probation;
         self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))

@@ -1,4 +1,5 @@
-//! A node's durable identity: its cluster, id, role and data format. Stored as JSON in the data directory.
+//! A node's durable identity: its cluster, id, role and data format. Stored as JSON in the data
+//! directory.
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,17 @@
 //! Adding a node to a cluster. This file is the new node's side.
 //!
-//! 1. The node sends a [`JoinRequest`] to any member, which calls its address back and commits its row in state *joining*.
-//! 2. The member waits until every journal has the node as a Raft learner. From then on logs are kept for it.
+//! 1. The node sends a [`JoinRequest`] to any member, which calls its address back and commits its
+//!    row in state *joining*.
+//! 2. The member waits until every journal has the node as a Raft learner. From then on logs are
+//!    kept for it.
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
-//! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
+//! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as
+//!    *member*.
 //!
-//! The node id comes from the certificate, if that has one; otherwise the member assigns it. A member that returns without
-//! its data gets a [successor id](protocol::node_id) of its certificate. A node that crashes in step 3
-//! repeats the request with the same id and resumes the snapshot.
+//! The node id comes from the certificate, if that has one; otherwise the member assigns it. A
+//! member that returns without its data gets a [successor id](protocol::node_id) of its
+//! certificate. A node that crashes in step 3 repeats the request with the same id and resumes the
+//! snapshot.
 
 mod messages;
 mod reachability;
@@ -31,7 +35,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SNAPSHOT_ATTEMPTS: usize = 10;
 
-/// The id in the certificate of a node that asks the cluster to assign it one. No member can have it.
+/// The id in the certificate of a node that asks the cluster to assign it one. No member can have
+/// it.
 pub const UNASSIGNED_NODE: u64 = 1 << 32;
 
 /// The transport settings of a node that does not belong to a cluster yet.
@@ -47,8 +52,8 @@ pub struct Admission {
     sources: Vec<u64>,
 }
 
-/// Tries the addresses in turn until one admits this node. Returns `None` if `is_cancelled` is true after a round.
-/// `sockets` replaces TCP.
+/// Tries the addresses in turn until one admits this node. Returns `None` if `is_cancelled` is true
+/// after a round. `sockets` replaces TCP.
 pub async fn request_admission(
     addresses: &[String],
     request: &JoinRequest,
@@ -117,7 +122,8 @@ impl Admission {
         &self.identity
     }
 
-    /// Fills storage from a member's snapshot, and returns the identity with the join marked complete.
+    /// Fills storage from a member's snapshot, and returns the identity with the join marked
+    /// complete.
     pub async fn fetch_snapshot(
         mut self,
         network: &Network,
@@ -151,7 +157,8 @@ impl Admission {
     }
 }
 
-/// The nodes that have the new node's rows: first the member that admitted it, then those in its region.
+/// The nodes that have the new node's rows: first the member that admitted it, then those in its
+/// region.
 fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec<u64> {
     let mut sources: Vec<_> =
         nodes.iter().filter(|one| one.can_seed(new.role, new.share)).collect();
@@ -161,8 +168,8 @@ fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec
     sources.into_iter().map(|one| u64::from(one.node)).collect()
 }
 
-/// Resolves if a `--join` address of an existing member belongs to a different cluster, which means that
-/// directories or addresses were mixed up.
+/// Resolves if a `--join` address of an existing member belongs to a different cluster, which means
+/// that directories or addresses were mixed up.
 pub async fn detect_foreign_cluster(
     config: &TransportConfig,
     addresses: &[String],

@@ -1,8 +1,9 @@
 //! Cluster membership: joins nodes into a cluster, places voters and leaders, and detects and
 //! repairs failures.
 //!
-//! The *desired* membership is a system table with one row per node, changed by ordinary transactions. The *actual*
-//! membership is the Raft configuration of each journal. Every journal's leader reconciles the two, one step at a time.
+//! The *desired* membership is a system table with one row per node, changed by ordinary
+//! transactions. The *actual* membership is the Raft configuration of each journal. Every journal's
+//! leader reconciles the two, one step at a time.
 //!
 //! ```text
 //!  join request, operator command ──commit──▶ membership table ──▶ view on every node ──▶ placement reconciler
@@ -23,12 +24,14 @@
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
 //! | agreement on time and formats | [`clocks`], [`cluster_version`] |
 //!
-//! Example with a crash: an operator decommissions node 3, which commits its state as *leaving*. Node 1 leads a journal,
-//! enters joint consensus to move the vote to node 4, and loses power. Node 2 is elected, sees the joint configuration and
-//! the same table, and finishes the change. No progress is recorded anywhere else, so there is nothing to clean up.
+//! Example with a crash: an operator decommissions node 3, which commits its state as *leaving*.
+//! Node 1 leads a journal, enters joint consensus to move the vote to node 4, and loses power. Node
+//! 2 is elected, sees the joint configuration and the same table, and finishes the change. No
+//! progress is recorded anywhere else, so there is nothing to clean up.
 //!
-//! Disks and threads are behind [`Platform`], sockets behind `transport`, and timers are tokio's, so the cluster simulator
-//! runs this code unchanged. The exception is [`clocks`], which reads the machine's clocks and has its own simulation.
+//! Disks and threads are behind [`Platform`], sockets behind `transport`, and timers are tokio's,
+//! so the cluster simulator runs this code unchanged. The exception is [`clocks`], which reads the
+//! machine's clocks and has its own simulation.
 
 pub mod changes;
 pub mod clocks;

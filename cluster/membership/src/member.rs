@@ -1,4 +1,5 @@
-//! One running cluster member: its journals, adjudicators, crossbar and storage, and their lifecycle.
+//! One running cluster member: its journals, adjudicators, crossbar and storage, and their
+//! lifecycle.
 //!
 //! ```text
 //! open ──▶ become_ready ──▶ register ──▶ (serving) ──▶ try_leave, if decommissioned ──▶ shutdown
@@ -62,7 +63,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The source of cluster time.
 pub enum ClockSource {
-    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the operator's error bound.
+    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the
+    /// operator's error bound.
     System { max_offset: Option<Duration> },
     /// A clock whose bounds are trusted as they are.
     External(Arc<dyn Clock>),
@@ -117,7 +119,8 @@ impl Context {
         (0..self.shards.shard_count()).map(JournalId)
     }
 
-    /// Whether every journal has a committed configuration in which the node does not vote, as far as this node knows.
+    /// Whether every journal has a committed configuration in which the node does not vote, as far
+    /// as this node knows.
     pub fn is_non_voter(&self, node: u32) -> bool {
         let votes = |member: &journal::Member| member.node == u64::from(node) && member.is_voter;
         self.journal_ids().all(|journal| {
@@ -221,7 +224,8 @@ impl Member {
         Arc::new(Scattered { here, replicas: Arc::new(replicas) })
     }
 
-    /// Waits until every shard has a leader and storage has reached the leaders' floor, so that new snapshots can commit.
+    /// Waits until every shard has a leader and storage has reached the leaders' floor, so that new
+    /// snapshots can commit.
     pub async fn become_ready(&self) -> Result<(), NodeError> {
         let catch_up = async {
             for shard in self.shards().shards() {
@@ -287,10 +291,12 @@ impl Member {
         Ok(())
     }
 
-    /// Completes this node's decommissioning once it no longer votes. Returns whether the node has left.
+    /// Completes this node's decommissioning once it no longer votes. Returns whether the node has
+    /// left.
     ///
-    /// Peers reject a node as soon as they apply its removal, so it may never see that commit and a timeout counts as
-    /// success. If the commit was lost, the placement reconciler removes the node once it has stopped.
+    /// Peers reject a node as soon as they apply its removal, so it may never see that commit and a
+    /// timeout counts as success. If the commit was lost, the placement reconciler removes the node
+    /// once it has stopped.
     pub async fn try_leave(&self) -> bool {
         let (node, state) = (self.membership().node_id(), self.membership().own_state());
         if state != NodeState::Leaving || !self.context.is_non_voter(node) {
@@ -305,7 +311,8 @@ impl Member {
         }
     }
 
-    /// Resolves when the node must stop: a role has failed, or peers report that the node was removed.
+    /// Resolves when the node must stop: a role has failed, or peers report that the node was
+    /// removed.
     pub async fn failed(&self) -> NodeError {
         let (mut log, mut removed) = (self.journals().failure(), self.network.decommissioned());
         tokio::select! {

@@ -1,4 +1,5 @@
-//! Replica placement: a pure function that picks the next Raft configuration change or leadership transfer for a journal.
+//! Replica placement: a pure function that picks the next Raft configuration change or leadership
+//! transfer for a journal.
 //!
 //! Voters are spread over regions first, then over zones:
 //!
@@ -8,9 +9,10 @@
 //! | two in each of three zones | 6; the quorum is 4 | loss of a zone; of a zone and a node without data loss |
 //! | two regions and a witness in a third | 3 | loss of a region |
 //!
-//! With fewer nodes than the configured voter count, the largest odd number votes. All other nodes are learners. A voter
-//! keeps its vote unless another node improves the spread. A leaving or [silent](failure_detector) node is chosen last, and
-//! keeps its vote until a replacement has caught up. One change swaps the two, so the number of voters never drops.
+//! With fewer nodes than the configured voter count, the largest odd number votes. All other nodes
+//! are learners. A voter keeps its vote unless another node improves the spread. A leaving or
+//! [silent](failure_detector) node is chosen last, and keeps its vote until a replacement has
+//! caught up. One change swaps the two, so the number of voters never drops.
 
 pub mod failure_detector;
 pub mod reconciler;

@@ -70,7 +70,8 @@ pub trait Platform: Send + Sync {
         events: StorageEvents,
     ) -> Result<(), NodeError>;
 
-    /// Waits up to `timeout` for the stopped crossbar, then ends maintenance. Later calls do nothing.
+    /// Waits up to `timeout` for the stopped crossbar, then ends maintenance. Later calls do
+    /// nothing.
     fn stop_workers(&self, timeout: Duration);
 }
 

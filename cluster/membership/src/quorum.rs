@@ -1,7 +1,8 @@
 //! Whether this node reaches a quorum, for `/readyz` and the status document.
 //!
-//! A snapshot needs every journal, so each must have a leader and a majority of voters that answer this node's heartbeats.
-//! Raft's own view is not enough: a leader that has lost its followers still names itself. Nothing is written or sent.
+//! A snapshot needs every journal, so each must have a leader and a majority of voters that answer
+//! this node's heartbeats. Raft's own view is not enough: a leader that has lost its followers
+//! still names itself. Nothing is written or sent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +14,8 @@ use protocol::JournalId;
 use crate::member::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Failed checks in a row before the quorum counts as lost: longer than an election or one missed heartbeat.
+/// Failed checks in a row before the quorum counts as lost: longer than an election or one missed
+/// heartbeat.
 const FAILED_CHECKS_MAX: u32 = 10;
 
 pub struct QuorumMonitor {
@@ -62,7 +64,8 @@ pub(crate) fn has_quorum_in(context: &Context, journal: JournalId) -> bool {
     status.is_ok_and(|status| has_quorum(&status, |node| has_answered(context, node)))
 }
 
-/// Whether a majority of every journal's voters answers, with or without a leader. Dead learners do not count.
+/// Whether a majority of every journal's voters answers, with or without a leader. Dead learners do
+/// not count.
 pub(crate) fn reaches_majority(context: &Context) -> bool {
     context.journal_ids().all(|journal| {
         let status = context.journals.status(journal);

@@ -153,7 +153,8 @@ pub struct NodeRecord {
     /// The storage shard; see [`NodeRecord::rows`].
     #[serde(skip)]
     pub share: StorageShard,
-    /// Started with `--ephemeral`: the cluster removes it when it dies. Set from cluster version 3 on.
+    /// Started with `--ephemeral`: the cluster removes it when it dies. Set from cluster version 3
+    /// on.
     #[serde(skip)]
     pub is_ephemeral: bool,
 }

@@ -1,8 +1,10 @@
-//! Quorum recovery (`quorate cluster recover`): continues after exactly half of the voters are permanently lost.
+//! Quorum recovery (`quorate cluster recover`): continues after exactly half of the voters are
+//! permanently lost.
 //!
-//! Nothing can commit without a quorum, so the command goes to all survivors directly, in two phases. Each checks that it
-//! cannot reach the lost nodes, then lets its Raft groups treat all survivors together as a quorum
-//! ([`Journals::declare_lost`]). The new leaders make the survivors the voters, and an ordinary decommission follows.
+//! Nothing can commit without a quorum, so the command goes to all survivors directly, in two
+//! phases. Each checks that it cannot reach the lost nodes, then lets its Raft groups treat all
+//! survivors together as a quorum ([`Journals::declare_lost`]). The new leaders make the survivors
+//! the voters, and an ordinary decommission follows.
 //!
 //! If more than half are lost, the survivors must edit their logs instead; [`plan`] decides how.
 

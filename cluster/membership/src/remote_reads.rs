@@ -1,8 +1,8 @@
 //! Remote reads: how a gateway chooses a storage replica, and how the replica answers.
 //!
-//! Live replicas that do not lag come first, then those in the same zone, the same region, and the nearest region. Ties are
-//! broken at random, so a new replica takes its part of the load as soon as it has joined. `hedging` asks another replica
-//! when the first is late.
+//! Live replicas that do not lag come first, then those in the same zone, the same region, and the
+//! nearest region. Ties are broken at random, so a new replica takes its part of the load as soon
+//! as it has joined. `hedging` asks another replica when the first is late.
 
 mod hedging;
 

@@ -6,8 +6,8 @@
 //! | a node finishes joining at the address of an earlier one | the earlier one is silent, and is decommissioned |
 //! | a member's address answers for another cluster | its peers send a [`Claim`], since the node may have initialized that cluster by mistake |
 //!
-//! The first rule is checked in a transaction that drains the asking node, and drained nodes do not count as the others. So
-//! two nodes that ask at once cannot each rely on the other.
+//! The first rule is checked in a transaction that drains the asking node, and drained nodes do not
+//! count as the others. So two nodes that ask at once cannot each rely on the other.
 //!
 //! Upholds: D1
 
@@ -52,7 +52,8 @@ pub(crate) fn predecessors(
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
-/// Drains `node` if the others can do without its log and rows. `voters` has a set for each journal.
+/// Drains `node` if the others can do without its log and rows. `voters` has a set for each
+/// journal.
 fn release(
     snapshot: &MembershipSnapshot,
     node: u32,
@@ -125,8 +126,8 @@ pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String>
     answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
 }
 
-/// Tells the node at `address` that a member of another cluster had that address. It is sent in place of a join request, as
-/// JSON, which older binaries refuse.
+/// Tells the node at `address` that a member of another cluster had that address. It is sent in
+/// place of a join request, as JSON, which older binaries refuse.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
     pub address: String,

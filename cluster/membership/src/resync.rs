@@ -1,12 +1,15 @@
 //! Replaces the storage of a member that needs journal entries which the others have trimmed.
 //!
-//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying and restarts its process.
-//! 2. At startup the log begins after storage ends. The node copies another node's storage to `storage.partial`.
+//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying and restarts
+//!    its process.
+//! 2. At startup the log begins after storage ends. The node copies another node's storage to
+//!    `storage.partial`.
 //! 3. If the copy reaches the log, it is renamed to `storage.new`, and the process restarts again.
 //! 4. At startup `storage.new` replaces `storage`.
 //!
-//! Each step follows from what is on disk, so a crash anywhere repeats it. The log and its votes are kept, and with them
-//! the node's id. The old rows stay until the copy is durable, and are never served.
+//! Each step follows from what is on disk, so a crash anywhere repeats it. The log and its votes
+//! are kept, and with them the node's id. The old rows stay until the copy is durable, and are
+//! never served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

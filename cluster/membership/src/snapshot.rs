@@ -1,10 +1,11 @@
 //! Streams a storage snapshot to a node that joins or resyncs. This file is the receiver's side.
 //!
-//! Raft snapshots carry no rows, so rows are transferred separately. A *selection* chooses them: empty for all rows, one
-//! byte for the membership table only, or an encoded storage shard.
+//! Raft snapshots carry no rows, so rows are transferred separately. A *selection* chooses them:
+//! empty for all rows, one byte for the membership table only, or an encoded storage shard.
 //!
-//! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each chunk, and the source keeps
-//! the snapshot for a while after the stream breaks. The source's first message says whether it resumes or starts over.
+//! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each
+//! chunk, and the source keeps the snapshot for a while after the stream breaks. The source's first
+//! message says whether it resumes or starts over.
 
 mod service;
 

@@ -1,8 +1,9 @@
 //! Raft log compaction: trims each journal to what all of its members have flushed to storage.
 //!
-//! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries needs a full [resync](crate::resync). Each
-//! node reports its durable positions to its peers; a member that has not reported is assumed to need everything. `retention`
-//! caps how much is kept for a lagging member.
+//! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries needs a full
+//! [resync](crate::resync). Each node reports its durable positions to its peers; a member that has
+//! not reported is assumed to need everything. `retention` caps how much is kept for a lagging
+//! member.
 
 pub mod retention;
 
@@ -153,7 +154,8 @@ impl Service for TrimService {
     }
 }
 
-/// Stops delivery and starts a resync when a journal skips entries. Storage must never apply anything after a gap.
+/// Stops delivery and starts a resync when a journal skips entries. Storage must never apply
+/// anything after a gap.
 pub(crate) struct GapGuard {
     sink: Arc<dyn JournalSink>,
     failure: FailureSignal,

@@ -1,10 +1,10 @@
 //! This node's view of the membership table.
 //!
-//! The table is replicated like any other, so all nodes see the same changes in the same order. [`Membership`] subscribes to
-//! the crossbar and passes addresses and removals on to the transport.
+//! The table is replicated like any other, so all nodes see the same changes in the same order.
+//! [`Membership`] subscribes to the crossbar and passes addresses and removals on to the transport.
 //!
-//! It also caches the node list in the data directory. Storage is flushed lazily, so after a crash it may lack the very rows
-//! that say where to fetch the missing journal entries.
+//! It also caches the node list in the data directory. Storage is flushed lazily, so after a crash
+//! it may lack the very rows that say where to fetch the missing journal entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,7 +150,8 @@ impl Membership {
         Arc::new(membership)
     }
 
-    /// Runs before subscribers are notified, so a node's address is durable before it becomes a voter.
+    /// Runs before subscribers are notified, so a node's address is durable before it becomes a
+    /// voter.
     fn store_cache(&self) {
         let cached = |record: NodeRecord| {
             let (role, state) = (record.role, record.state);
@@ -310,8 +311,8 @@ impl Membership {
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Sends a starting node's address to its peers. If the address has changed, the node cannot update its row until
-/// they reach it and replicate the journals to it.
+/// Sends a starting node's address to its peers. If the address has changed, the node cannot update
+/// its row until they reach it and replicate the journals to it.
 pub(crate) async fn announce_address(
     membership: Arc<Membership>,
     address: String,

@@ -1,4 +1,5 @@
-//! The members and settings of a global database. The primary changes them, and the others keep a copy.
+//! The members and settings of a global database. The primary changes them, and the others keep a
+//! copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

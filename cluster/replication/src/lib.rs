@@ -6,14 +6,17 @@
 //!                    state row ◀──────────── announcements ────────────▶ state row, checkpoint
 //! ```
 //!
-//! A standby is a cluster of its own, with its own journals and timestamps. A *timeline* is the history that one primary
-//! writes in one epoch.
+//! A standby is a cluster of its own, with its own journals and timestamps. A *timeline* is the
+//! history that one primary writes in one epoch.
 //!
 //! # Rules
 //!
-//! 1. Every commit of replicated rows passes the [`Gate`], which orders it before the commit that ends writing, or refuses it.
-//! 2. A standby commits whole source transactions together with its checkpoint, so each is applied exactly once.
-//! 3. A standby takes over in a switchover only after it has applied the *marker*: the commit that stopped writes for this attempt.
+//! 1. Every commit of replicated rows passes the [`Gate`], which orders it before the commit that
+//!    ends writing, or refuses it.
+//! 2. A standby commits whole source transactions together with its checkpoint, so each is applied
+//!    exactly once.
+//! 3. A standby takes over in a switchover only after it has applied the *marker*: the commit that
+//!    stopped writes for this attempt.
 //! 4. A switching primary resumes only after the standby has durably given up the attempt.
 //! 5. A cluster that learns of a later timeline follows it. A primary that has not handed over to
 //!    that timeline is fenced.
@@ -27,7 +30,8 @@
 //! announces epoch 2; A finds the fork with its marker in its own journals and streams from B. Had
 //! B crashed before its commit, it would have completed or cancelled attempt 7 after the restart.
 //!
-//! `state`, `timeline`, `directory`, `peers` and `batch` decide without I/O; `model` checks them. Only [`service`] has timers.
+//! `state`, `timeline`, `directory`, `peers` and `batch` decide without I/O; `model` checks them.
+//! Only [`service`] has timers.
 
 mod batch;
 mod command;

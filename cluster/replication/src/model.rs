@@ -1,7 +1,9 @@
-//! A model check and a seeded simulation of switchover and failover, on the real [`State`](crate::state::State), batcher and rows.
+//! A model check and a seeded simulation of switchover and failover, on the real
+//! [`State`](crate::state::State), batcher and rows.
 //!
-//! The network keeps every announcement ever made and may deliver any of them at any time, or never. A crash may come between
-//! any two steps. The simulation also copies, rolls back and wipes data directories, and removes standbys.
+//! The network keeps every announcement ever made and may deliver any of them at any time, or
+//! never. A crash may come between any two steps. The simulation also copies, rolls back and wipes
+//! data directories, and removes standbys.
 //!
 //! | property | holds |
 //! | --- | --- |
@@ -34,7 +36,8 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Visits every reachable state. Returns their number and the highest epoch, or the shortest trace to a violation.
+/// Visits every reachable state. Returns their number and the highest epoch, or the shortest trace
+/// to a violation.
 fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
     let mut queue = VecDeque::from([(World::new(clusters, budget), Vec::new())]);
     let (mut seen, mut epoch) = (HashSet::new(), 0);

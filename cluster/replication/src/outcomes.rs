@@ -1,4 +1,5 @@
-//! The ids of the primary's commits that a standby has applied, so that `sys.transaction_status` knows them after a promotion.
+//! The ids of the primary's commits that a standby has applied, so that `sys.transaction_status`
+//! knows them after a promotion.
 //!
 //! ```text
 //!  replication ‖ 2 ‖ seeding run ‖ second in which the ids were made ‖ first id   →   ids, 16 bytes each

@@ -1,7 +1,8 @@
 //! Replication on a running node.
 //!
-//! Every node keeps a copy of the cluster's record, answers other clusters and runs commands. One node, the *coordinator*,
-//! also contacts the other clusters and applies the primary's commits. If two nodes both take that role, their commits conflict.
+//! Every node keeps a copy of the cluster's record, answers other clusters and runs commands. One
+//! node, the *coordinator*, also contacts the other clusters and applies the primary's commits. If
+//! two nodes both take that role, their commits conflict.
 
 mod applier;
 mod cancel;
@@ -258,7 +259,8 @@ impl Replication {
         self.record().is_some_and(|record| record.state.role() == ClusterRole::Seeding)
     }
 
-    /// Waits until the rows are consistent. Returns the argument for [`Replication::until_reseeded`].
+    /// Waits until the rows are consistent. Returns the argument for
+    /// [`Replication::until_reseeded`].
     pub async fn until_seeded(&self) -> u64 {
         let is_seeded = |record: &Record| record.state.role() != ClusterRole::Seeding;
         let record = self.until(|record| record.is_none_or(is_seeded)).await;

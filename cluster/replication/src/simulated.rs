@@ -23,7 +23,8 @@ pub enum Mutation {
     /// A standby treats its checkpoint as equal to a fork whenever their last writes are equal,
     /// without comparing their digests.
     CrossByLastWrite,
-    /// A switching primary accepts a fork with its marker, without checking the fork against its journals.
+    /// A switching primary accepts a fork with its marker, without checking the fork against its
+    /// journals.
     UncheckedFork,
     /// A stream continues wherever the journals reach its position.
     OnlyPositions,

@@ -1,4 +1,5 @@
-//! A cluster's role in its global database. A state machine without I/O; each transition is one commit.
+//! A cluster's role in its global database. A state machine without I/O; each transition is one
+//! commit.
 //!
 //! ```text
 //!              request of a standby             its timeline
@@ -10,7 +11,8 @@
 //!    timeline
 //! ```
 //!
-//! The only message is an [`Announcement`] of a state that its sender has committed. It may be lost, repeated or late.
+//! The only message is an [`Announcement`] of a state that its sender has committed. It may be
+//! lost, repeated or late.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

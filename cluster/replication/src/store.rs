@@ -183,7 +183,8 @@ impl Store {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
 
-    /// Adds the journal heads to a position on this cluster's history, if it [lacks them](Store::lacks_heads).
+    /// Adds the journal heads to a position on this cluster's history, if it [lacks
+    /// them](Store::lacks_heads).
     pub async fn with_heads(&self, position: StreamPosition) -> Result<StreamPosition> {
         if !self.lacks_heads(&position) {
             return Ok(position);

@@ -5,7 +5,8 @@
 //!  epoch 2, cluster B                       start ───────────────▶
 //! ```
 //!
-//! The fork and the start are the same database state, once in A's journals and timestamps and once in B's.
+//! The fork and the start are the same database state, once in A's journals and timestamps and once
+//! in B's.
 
 use archive::stream::StreamPosition;
 use protocol::Timestamp;
@@ -39,7 +40,8 @@ pub struct Attempt {
     pub number: u64,
 }
 
-/// A database state, as a prefix of a timeline. It must be the last field of any postcard message that contains it.
+/// A database state, as a prefix of a timeline. It must be the last field of any postcard message
+/// that contains it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub timeline: TimelineId,
@@ -49,7 +51,8 @@ pub struct Checkpoint {
     pub last_write: Timestamp,
     /// Set if writes were stopped for a switchover at the position.
     pub marker: Option<Attempt>,
-    /// The digest of the journal heads at `last_write`, or at the timeline's start. `None` before cluster version 3.
+    /// The digest of the journal heads at `last_write`, or at the timeline's start. `None` before
+    /// cluster version 3.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",

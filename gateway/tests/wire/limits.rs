@@ -9,9 +9,11 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::support::*;
 
-/// Raises the soft open-file limit, which is 1,024 for most users, because both ends of each connection are in this process.
+/// Raises the soft open-file limit, which is 1,024 for most users, because both ends of each
+/// connection are in this process.
 ///
-/// Under `cargo test` the tests share that limit and the resident memory, so the guard admits one such test at a time.
+/// Under `cargo test` the tests share that limit and the resident memory, so the guard admits one
+/// such test at a time.
 async fn allow_connections(count: u64) -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let mut files = getrlimit(Resource::Nofile);

@@ -1,7 +1,8 @@
 //! Piggybacks the commit index on the next entries, unless the follower needs it sooner.
 //!
-//! When an entry commits, openraft sends each follower an append without entries. That doubles the messages of a busy journal.
-//! The leader therefore holds such a *commit update* back, and drops it when the next append replaces it:
+//! When an entry commits, openraft sends each follower an append without entries. That doubles the
+//! messages of a busy journal. The leader therefore holds such a *commit update* back, and drops it
+//! when the next append replaces it:
 //!
 //! | condition | a commit update is sent |
 //! | --- | --- |

@@ -1,17 +1,17 @@
 //! Early commit: a follower commits an entry without waiting for the leader's commit index.
 //!
 //! With at most three voters, the leader and one follower are a quorum. So after each WAL sync the
-//! leader sends its followers a [`Synced`] notice. A follower that has the notice and has synced the
-//! same entry knows that the entry is committed, and advances its own commit index:
+//! leader sends its followers a [`Synced`] notice. A follower that has the notice and has synced
+//! the same entry knows that the entry is committed, and advances its own commit index:
 //!
 //! ```text
 //!  normal   leader ──entry──▶ follower ──ack──▶ leader ──commit index──▶ follower delivers
 //!  early    leader ──entry, Synced──▶ follower delivers
 //! ```
 //!
-//! This saves a round trip. It is safe because Raft's proof counts the nodes that store an entry, not
-//! those that know it is committed (Ongaro and Ousterhout, 2014, section 5.4): any later leader needs
-//! the vote of one of the two.
+//! This saves a round trip. It is safe because Raft's proof counts the nodes that store an entry,
+//! not those that know it is committed (Ongaro and Ousterhout, 2014, section 5.4): any later leader
+//! needs the vote of one of the two.
 //!
 //! The rule applies only to entries of the leader's own term, and only if the follower's latest
 //! configuration, committed or not, has at most three voters and includes both nodes. Otherwise the

@@ -4,7 +4,8 @@
 //! the feed records only a range of log indexes, the backlog, and a task reads it from the WAL as
 //! the sink drains. So replay, catch-up and join need bounded memory however long the log is.
 //!
-//! The state machine itself must not wait: the sink drains only when every journal has a leader that can append.
+//! The state machine itself must not wait: the sink drains only when every journal has a leader
+//! that can append.
 
 use std::io;
 use std::sync::Arc;

@@ -37,7 +37,8 @@ use crate::error::LogFailure;
 
 /// A batch is closed when it has this many bytes.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
-/// Payloads up to this size are copied next to their header; larger ones are written from where they are.
+/// Payloads up to this size are copied next to their header; larger ones are written from where
+/// they are.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// The buffer capacity that the writer keeps between batches.
 const KEPT_ARENA_BYTES: usize = 1 << 20;

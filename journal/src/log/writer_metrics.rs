@@ -1,4 +1,5 @@
-//! The metrics of a WAL sync. They are registered once, because every commit waits for them to be recorded.
+//! The metrics of a WAL sync. They are registered once, because every commit waits for them to be
+//! recorded.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Merges the cursors of consecutive layers: by key, and within a key from the oldest layer to the newest.
+//! Merges the cursors of consecutive layers: by key, and within a key from the oldest layer to the
+//! newest.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,5 @@
-//! The edits of the manifest. They are stored, and each is idempotent, because a writer may not learn that it succeeded.
+//! The edits of the manifest. They are stored, and each is idempotent, because a writer may not
+//! learn that it succeeded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

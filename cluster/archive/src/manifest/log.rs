@@ -5,8 +5,9 @@
 //! checkpoint loses nothing. Each edit contains a copy of its predecessor, so one damaged edit
 //! loses nothing unless it is the last.
 //!
-//! A deleted number can be created again by a writer that was stalled. Edits are deleted only up to a checkpoint, so
-//! every read and write ends by listing the checkpoints. If there is a new one, it starts over from there.
+//! A deleted number can be created again by a writer that was stalled. Edits are deleted only up to
+//! a checkpoint, so every read and write ends by listing the checkpoints. If there is a new one, it
+//! starts over from there.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Reads the manifest from its checkpoints and edits, also if some of them are damaged or missing.
 //!
-//! A lost checkpoint is replaced by the one before it, and a lost edit by the copy in its successor. Without a copy the
-//! manifest is complete only up to the edit before, and [`super::salvage`] takes what it can from the later ones.
+//! A lost checkpoint is replaced by the one before it, and a lost edit by the copy in its
+//! successor. Without a copy the manifest is complete only up to the edit before, and
+//! [`super::salvage`] takes what it can from the later ones.
 
 use std::collections::BTreeMap;
 

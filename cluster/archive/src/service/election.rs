@@ -1,7 +1,8 @@
 //! Decides when a node tries to become the archiver. A state machine without I/O.
 //!
-//! The archiver stays as long as it makes progress. After a silence the other candidates try in the order of their ids.
-//! Timing affects only the lag: the manifest's epoch admits one writer even if several nodes try.
+//! The archiver stays as long as it makes progress. After a silence the other candidates try in the
+//! order of their ids. Timing affects only the lag: the manifest's epoch admits one writer even if
+//! several nodes try.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The tasks of a node that wait for the store: claiming the archive, shipping the log, and maintenance.
+//! The tasks of a node that wait for the store: claiming the archive, shipping the log, and
+//! maintenance.
 
 use std::sync::Arc;
 use std::time::Duration;

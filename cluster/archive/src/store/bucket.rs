@@ -168,7 +168,8 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Unlike `object_store`, includes the temporary files of interrupted uploads, so that they get deleted.
+/// Unlike `object_store`, includes the temporary files of interrupted uploads, so that they get
+/// deleted.
 fn list_directory(root: &std::path::Path, folder: &str) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for entry in if_found(root.join(folder).read_dir())?.into_iter().flatten() {

@@ -1,7 +1,7 @@
 //! Creates an object in a directory, with the owner and the permissions of the archive's header.
 //!
-//! Commands of other users, such as root, add edits too. Whatever their umask, the archiver must be able to read those
-//! from the moment they exist.
+//! Commands of other users, such as root, add edits too. Whatever their umask, the archiver must be
+//! able to read those from the moment they exist.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};

@@ -17,7 +17,8 @@ use super::requests::{Requests, UPLOAD_RATE};
 use super::{Store, profile};
 use crate::error::{Error, Result};
 
-/// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and `credentials=instance`.
+/// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and
+/// `credentials=instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Location {

@@ -23,7 +23,8 @@ fn read(file: Option<String>) -> Result<String> {
     }
 }
 
-/// The settings of an INI file's sections with one of these titles. Indented lines belong to nested settings.
+/// The settings of an INI file's sections with one of these titles. Indented lines belong to nested
+/// settings.
 fn section(text: &str, titles: &[&str]) -> BTreeMap<String, String> {
     let (mut found, mut is_inside) = (BTreeMap::new(), false);
     let mut is_nested = false;

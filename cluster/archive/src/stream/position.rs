@@ -10,8 +10,9 @@ use super::Positions;
 
 /// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero.
 ///
-/// A rollback only removes the end of a journal, and a later commit gets another timestamp. Equal heads therefore mean
-/// equal sets of commits. Before cluster version 3 heads are not recorded, and the map is empty.
+/// A rollback only removes the end of a journal, and a later commit gets another timestamp. Equal
+/// heads therefore mean equal sets of commits. Before cluster version 3 heads are not recorded, and
+/// the map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JournalHeads(BTreeMap<JournalId, Timestamp>);
 

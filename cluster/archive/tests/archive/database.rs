@@ -1,4 +1,5 @@
-//! A cluster to archive: journals in memory, real storage, and an independent model of every state it has had.
+//! A cluster to archive: journals in memory, real storage, and an independent model of every state
+//! it has had.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -260,7 +261,8 @@ impl Database {
         self.storage.collect(u64::MAX).expect("collected");
     }
 
-    /// Random commits during `seconds`. Some are increments of one row by all journals at the same timestamp.
+    /// Random commits during `seconds`. Some are increments of one row by all journals at the same
+    /// timestamp.
     pub fn work(&mut self, random: &mut StdRng, commits: u64, seconds: u64) {
         let end = self.now.plus_nanos(seconds * SECOND);
         for _ in 0..commits {

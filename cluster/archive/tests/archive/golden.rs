@@ -1,4 +1,5 @@
-//! Archives of format 1 stay readable. `UPDATE_GOLDEN=1` writes one that is missing; existing ones never change.
+//! Archives of format 1 stay readable. `UPDATE_GOLDEN=1` writes one that is missing; existing ones
+//! never change.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The archiver of a cluster whose data directory is copied, rolled back and wiped at random. `SEED=N` replays one run.
+//! The archiver of a cluster whose data directory is copied, rolled back and wiped at random.
+//! `SEED=N` replays one run.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -93,7 +93,8 @@ fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
         [(1, 1, 0), (2, 1, 0), (3, 2, 1), (4, 1, 0), (4, 1, 1), (4, 2, 2), (5, 1, 0), (8, 1, 0)]
             .map(row)
             .to_vec();
-    // A key too long for the disk engine's ordinary area, and rows committed ahead of their descriptor.
+    // A key too long for the disk engine's ordinary area, and rows committed ahead of their
+    // descriptor.
     kept.extend([[&key(1)[..], &[1; 70_000]].concat().into(), row((3_000, 1, 0))]);
     let dropped = [
         (4, 1, 2),

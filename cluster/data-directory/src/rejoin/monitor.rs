@@ -1,4 +1,5 @@
-//! Detects that a running node has to rejoin: its files are corrupt, or it has created a cluster by mistake.
+//! Detects that a running node has to rejoin: its files are corrupt, or it has created a cluster by
+//! mistake.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -143,8 +144,8 @@ impl Monitor<'_> {
         std::future::pending().await
     }
 
-    /// Sends a [`Claim`] to any node of another cluster that answers at the address of an unreachable
-    /// member.
+    /// Sends a [`Claim`] to any node of another cluster that answers at the address of an
+    /// unreachable member.
     async fn claim_addresses(&self) -> std::convert::Infallible {
         let membership = self.member.membership();
         loop {

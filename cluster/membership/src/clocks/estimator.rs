@@ -1,11 +1,13 @@
-//! Cluster time: a state machine that turns probes of other nodes into bounds for this node's clock.
+//! Cluster time: a state machine that turns probes of other nodes into bounds for this node's
+//! clock.
 //!
 //! Upholds: L1
 //!
-//! Reads are fresh if no node's `earliest` exceeds a `latest` that another node reads afterwards. That needs agreement,
-//! not true time. Each node runs a clock on its hardware counter, and cluster time is the median of the voters' clocks:
-//! `earliest` is a time that a majority has certainly reached, `latest` one that a majority has certainly not passed.
-//! Two majorities share a node, so the bounds of any two nodes agree, whatever their wall clocks say.
+//! Reads are fresh if no node's `earliest` exceeds a `latest` that another node reads afterwards.
+//! That needs agreement, not true time. Each node runs a clock on its hardware counter, and cluster
+//! time is the median of the voters' clocks: `earliest` is a time that a majority has certainly
+//! reached, `latest` one that a majority has certainly not passed. Two majorities share a node, so
+//! the bounds of any two nodes agree, whatever their wall clocks say.
 //!
 //! | situation | rule |
 //! | --- | --- |
@@ -16,9 +18,10 @@
 //! | some node has a trusted wall clock | it uses that, and the others follow it |
 //! | no majority answers | the bounds expire after [`LEASE`], and fresh reads wait |
 //!
-//! Example of a step: a laptop with three nodes wakes an hour later. Node 1 notices first and raises its `latest`. Its
-//! `earliest` stays behind until it has seen every other node's `latest` rise, so it acknowledges no commit that those
-//! would miss. Node 3 is killed meanwhile: the others wait for [`PEER_EXPIRY`], by when its lease has ended.
+//! Example of a step: a laptop with three nodes wakes an hour later. Node 1 notices first and
+//! raises its `latest`. Its `earliest` stays behind until it has seen every other node's `latest`
+//! rise, so it acknowledges no commit that those would miss. Node 3 is killed meanwhile: the others
+//! wait for [`PEER_EXPIRY`], by when its lease has ended.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +39,8 @@ const PEER_EXPIRY: i64 = 7 * SECOND;
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// A clock this far behind the wall clocks steps instead of slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// A clock this far behind another node's steps instead of slewing. Steps must be large enough for others to notice.
+/// A clock this far behind another node's steps instead of slewing. Steps must be large enough for
+/// others to notice.
 const PEER_STEP: i64 = 20 * MILLISECOND;
 /// A clock within this distance of the wall clocks is not adjusted.
 const DEAD_BAND: i64 = MILLISECOND / 20;
@@ -86,8 +90,8 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// `declared_error` is `--max-clock-offset`. Until the clock is set it has the offset `initial`, which must not be ahead
-    /// of cluster time.
+    /// `declared_error` is `--max-clock-offset`. Until the clock is set it has the offset
+    /// `initial`, which must not be ahead of cluster time.
     pub fn new(
         node: u32,
         is_loopback: bool,

@@ -1,4 +1,5 @@
-//! Estimators on simulated machines, whose kernel clocks behave as they do under common time daemons.
+//! Estimators on simulated machines, whose kernel clocks behave as they do under common time
+//! daemons.
 //!
 //! Checks: L1
 

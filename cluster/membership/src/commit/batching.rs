@@ -1,14 +1,16 @@
 //! Commit batching: under load, a node briefly delays commits so that they share journal entries.
 //!
-//! An entry costs the same messages and fsyncs for one transaction as for ten, and a new snapshot waits for every commit that
-//! has a timestamp but is not yet durable. So commits are grouped before they get their timestamps:
+//! An entry costs the same messages and fsyncs for one transaction as for ten, and a new snapshot
+//! waits for every commit that has a timestamp but is not yet durable. So commits are grouped
+//! before they get their timestamps:
 //!
 //! | condition | a commit is submitted |
 //! | --- | --- |
 //! | fewer than [`MIN_CONCURRENCY`] concurrent commits, or the last one was slow | immediately |
 //! | otherwise | when the batch is full, when arrivals stop, or after twice the last commit's latency |
 //!
-//! This is like PostgreSQL's `commit_delay` and `commit_siblings`, with an early end. It affects only performance.
+//! This is like PostgreSQL's `commit_delay` and `commit_siblings`, with an early end. It affects
+//! only performance.
 
 use std::sync::Arc;
 use std::time::Duration;

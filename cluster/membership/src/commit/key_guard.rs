@@ -1,4 +1,5 @@
-//! The last check before the journal: every node's storage must be able to apply a transaction's keys.
+//! The last check before the journal: every node's storage must be able to apply a transaction's
+//! keys.
 
 use protocol::key::MAXIMUM_ENCODED_KEY_BYTES;
 use protocol::transaction::{CommitRequest, Refusal};

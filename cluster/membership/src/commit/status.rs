@@ -1,11 +1,13 @@
 //! The final status of a commit that was submitted, from its id alone.
 //!
-//! Storage lists every commit up to its watermark, so it answers for the time up to a *cutoff*, which is now. For the time
-//! after the cutoff every shard is asked as if the transaction's snapshot were the cutoff. A shard that has not committed it
-//! refuses it from then on, and so do its successors, whose floors lie above the cutoff. A commit is reported as unknown only
-//! when its snapshot is in the past, so the real snapshot is not after the cutoff.
+//! Storage lists every commit up to its watermark, so it answers for the time up to a *cutoff*,
+//! which is now. For the time after the cutoff every shard is asked as if the transaction's
+//! snapshot were the cutoff. A shard that has not committed it refuses it from then on, and so do
+//! its successors, whose floors lie above the cutoff. A commit is reported as unknown only when its
+//! snapshot is in the past, so the real snapshot is not after the cutoff.
 //!
-//! Storage must be asked first: a shard does not know what its predecessors committed, and would record a wrong refusal.
+//! Storage must be asked first: a shard does not know what its predecessors committed, and would
+//! record a wrong refusal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +23,8 @@ use storage::Storage;
 
 use super::{AttemptIds, poll_outcome};
 
-/// The time in an id comes from the system clock, which may differ from commit timestamps by this much.
+/// The time in an id comes from the system clock, which may differ from commit timestamps by this
+/// much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
 /// After a restore, storage resolves only the ids created at least this long after the restore
 /// point. The margin is small, so that the restored cluster can soon resolve its own commits.

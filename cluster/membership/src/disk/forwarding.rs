@@ -1,7 +1,8 @@
 //! Forwards drain and undrain to a peer when this node cannot commit them, because its disk is full
 //! or stalled.
 //!
-//! The node may not be able to apply the change either. It learns its own state from [heartbeats](crate::heartbeat).
+//! The node may not be able to apply the change either. It learns its own state from
+//! [heartbeats](crate::heartbeat).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -193,7 +193,8 @@ impl DiskMonitor {
             Some((asked_at, transfer)) => {
                 if transfer.is_finished() && now - *asked_at >= STEP_DOWN_RETRY {
                     *asked_at = now;
-                    // A blocked group takes no requests, and its followers elect another leader by themselves.
+                    // A blocked group takes no requests, and its followers elect another leader by
+                    // themselves.
                     let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
                 }
             }

@@ -1,6 +1,7 @@
 //! The join request and its response.
 //!
-//! Fields marked `serde(skip)` are appended after the message in the order shown, because older binaries omit them.
+//! Fields marked `serde(skip)` are appended after the message in the order shown, because older
+//! binaries omit them.
 
 use bytes::Bytes;
 use protocol::ClusterVersion;

@@ -1,4 +1,5 @@
-//! The member's side of a join: validates the request, assigns an id, and waits until the node is a Raft learner.
+//! The member's side of a join: validates the request, assigns an id, and waits until the node is a
+//! Raft learner.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,8 +141,8 @@ fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Op
     latest.node
 }
 
-/// The joining node's row and id. An id that may have voted is never reused: a Raft voter that forgets its log can
-/// lose committed entries.
+/// The joining node's row and id. An id that may have voted is never reused: a Raft voter that
+/// forgets its log can lose committed entries.
 fn assign_id(
     snapshot: &MembershipSnapshot,
     own: u32,
@@ -151,8 +152,8 @@ fn assign_id(
     let refused = |reason: String| Err(ChangeError::Refused(reason));
     let next =
         snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0) + 1;
-    // A retry whose first response was lost must not leave a second row behind: that learner would never answer, and would
-    // block trimming, finalization and quorum recovery.
+    // A retry whose first response was lost must not leave a second row behind: that learner would
+    // never answer, and would block trimming, finalization and quorum recovery.
     let is_retried = |known: &&NodeRecord| {
         known.state == NodeState::Joining
             && known.node_addr == request.node_addr

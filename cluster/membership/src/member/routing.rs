@@ -1,4 +1,5 @@
-//! Adapters that let the crossbar find the adjudicators, and the adjudicators find each shard's leader.
+//! Adapters that let the crossbar find the adjudicators, and the adjudicators find each shard's
+//! leader.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +14,8 @@ use protocol::{JournalId, ShardId, Timestamp};
 
 use crate::Membership;
 
-/// Breaks a startup cycle: the crossbar needs the adjudicators, which need the journals, which need the crossbar.
+/// Breaks a startup cycle: the crossbar needs the adjudicators, which need the journals, which need
+/// the crossbar.
 #[derive(Default)]
 pub struct DeferredAdjudicators(pub OnceLock<Cluster>);
 

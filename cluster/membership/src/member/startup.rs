@@ -1,7 +1,7 @@
 //! Opens a node's roles and registers its RPC services.
 //!
-//! The order is the reverse of the data flow: storage reports what it has applied, the crossbar merges from there, the
-//! journals replay from there, and the adjudicators append to the journals.
+//! The order is the reverse of the data flow: storage reports what it has applied, the crossbar
+//! merges from there, the journals replay from there, and the adjudicators append to the journals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -207,7 +207,8 @@ impl Startup {
 
     fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
         let MemberConfig { identity, platform, network, services, .. } = self.config;
-        // The node does not vote, so peers must not count it towards their quorum or wait for its clock.
+        // The node does not vote, so peers must not count it towards their quorum or wait for its
+        // clock.
         services.remove(ServiceId::Heartbeat);
         services.remove(ServiceId::Clock);
         let mut required = self.positions;

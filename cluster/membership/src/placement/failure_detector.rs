@@ -77,7 +77,8 @@ impl FailureDetector {
 
     /// Records which nodes answer, `elapsed` after the last call, and forgets all others.
     ///
-    /// Without a quorum this node is as likely to be cut off as its peers, so none of them comes closer to failing.
+    /// Without a quorum this node is as likely to be cut off as its peers, so none of them comes
+    /// closer to failing.
     pub fn observe(
         &mut self,
         elapsed: Duration,

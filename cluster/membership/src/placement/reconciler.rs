@@ -1,9 +1,11 @@
 //! The placement reconciler: moves each journal's Raft configuration towards the membership table.
 //!
-//! Every node reconciles the journals that it leads. Each step is derived from the current configuration, so a new leader
-//! continues where the old one stopped. The leader of journal 0 also removes dead nodes that are leaving or ephemeral.
+//! Every node reconciles the journals that it leads. Each step is derived from the current
+//! configuration, so a new leader continues where the old one stopped. The leader of journal 0 also
+//! removes dead nodes that are leaving or ephemeral.
 //!
-//! Every node watches the heartbeats of all others, leader or not, so an election does not restart the repair delay.
+//! Every node watches the heartbeats of all others, leader or not, so an election does not restart
+//! the repair delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -18,7 +18,8 @@ use super::Placement;
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
-    /// The node that this journal should move to, given the leaders of the lower-numbered journals in order.
+    /// The node that this journal should move to, given the leaders of the lower-numbered journals
+    /// in order.
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
@@ -62,7 +63,8 @@ mod tests {
     use crate::placement::failure_detector::Liveness;
     use crate::record::{ClusterSettings, Locality, NodeRecord};
 
-    /// For a journal that node 1 leads. Nodes 1 to 3 are in the east, 4 is in the west, and 3 does not vote.
+    /// For a journal that node 1 leads. Nodes 1 to 3 are in the east, 4 is in the west, and 3 does
+    /// not vote.
     fn target(lower: &[Option<u64>], home: Option<&str>, sick: u32) -> Option<u64> {
         let record = |(node, region): (u32, &str)| {
             let locality = Locality { region: region.to_owned(), zone: "a".to_owned() };

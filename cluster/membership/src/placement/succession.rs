@@ -41,7 +41,8 @@ pub fn successor_at_stop(
 pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
 
 impl Tenures {
-    /// Whether the term is so new that heartbeats may not show yet that the previous leader is stopping.
+    /// Whether the term is so new that heartbeats may not show yet that the previous leader is
+    /// stopping.
     pub fn is_new(&mut self, journal: JournalId, term: u64, now: Instant) -> bool {
         let known = self.0.get(&journal).filter(|(known, _)| *known == term);
         let since = known.map_or(now, |(_, since)| *since);

@@ -1,8 +1,8 @@
 //! Follow-the-workload leadership: finds the region that most commits come from.
 //!
-//! Journals without a home region are led from there, unless the operator has set leader regions. A leadership transfer stalls
-//! commits for about a second, so a region must dominate for a while. All nodes see the same counts and only one region can
-//! dominate, so leaders agree.
+//! Journals without a home region are led from there, unless the operator has set leader regions. A
+//! leadership transfer stalls commits for about a second, so a region must dominate for a while.
+//! All nodes see the same counts and only one region can dominate, so leaders agree.
 
 use std::collections::{BTreeMap, VecDeque};
 

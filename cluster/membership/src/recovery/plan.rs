@@ -1,15 +1,16 @@
 //! Plans how the survivors continue after the loss of a majority, as a pure function of their logs
 //! and storage.
 //!
-//! Each journal continues from its most advanced log, which has every entry that any survivor has applied. The logs end at
-//! different times, and a commit at the end of one may have read a commit that is missing from another. So all journals are
-//! cut at the latest timestamp up to which all of them are known to be complete:
+//! Each journal continues from its most advanced log, which has every entry that any survivor has
+//! applied. The logs end at different times, and a commit at the end of one may have read a commit
+//! that is missing from another. So all journals are cut at the latest timestamp up to which all of
+//! them are known to be complete:
 //!
 //! - a survivor's watermark, since it has applied everything up to there; or
 //! - the earliest of the journals' last commits, since a journal is ordered by commit timestamp.
 //!
-//! A commit over several shards is in one entry of one journal, so it is kept or dropped as a whole. No survivor's storage is
-//! past the cut, so none has to be rolled back.
+//! A commit over several shards is in one entry of one journal, so it is kept or dropped as a
+//! whole. No survivor's storage is past the cut, so none has to be rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

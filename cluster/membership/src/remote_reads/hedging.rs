@@ -1,5 +1,5 @@
-//! Hedged reads: when a replica is late, the same read goes to another one, and the first answer counts. All replicas give
-//! the same answer for a timestamp.
+//! Hedged reads: when a replica is late, the same read goes to another one, and the first answer
+//! counts. All replicas give the same answer for a timestamp.
 //!
 //! | read | is sent again |
 //! | --- | --- |
@@ -105,8 +105,8 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
     }
 }
 
-/// The first answer. Fails when all replicas that were asked have failed, or when the caller should divide the read
-/// among several others.
+/// The first answer. Fails when all replicas that were asked have failed, or when the caller should
+/// divide the read among several others.
 pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
     budget.earn();
     let send = |node: u32| read.send(node).map(move |answer| (node, answer));

@@ -20,7 +20,8 @@ use crate::platform::blocking;
 use crate::{NodeState, Role, wire};
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// How long an unfinished snapshot is kept after its last chunk. It keeps replaced storage files from being deleted.
+/// How long an unfinished snapshot is kept after its last chunk. It keeps replaced storage files
+/// from being deleted.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Serves nodes of cluster version 1.
@@ -133,8 +134,8 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
         return Err("this node does not store the requested rows".to_owned());
     }
-    // A joining node needs everything that committed before it became a learner. A resyncing member checks the snapshot
-    // itself, and there may be no quorum until it is back.
+    // A joining node needs everything that committed before it became a learner. A resyncing member
+    // checks the snapshot itself, and there may be no quorum until it is back.
     let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
     if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
         storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;

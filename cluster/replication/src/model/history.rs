@@ -8,7 +8,8 @@
 //! | standbys whose checkpoints claim the same rows have the same writes | always |
 //! | no node, even one that lags, reports a divergence | while the source has not been replaced |
 //!
-//! At cluster version 3 a rollback may also be *torn*: it shortens one journal and keeps the later commits of the others.
+//! At cluster version 3 a rollback may also be *torn*: it shortens one journal and keeps the later
+//! commits of the others.
 
 use std::sync::Arc;
 
@@ -300,7 +301,8 @@ fn mutants_of_the_history_check_are_caught() {
     }
 }
 
-/// Two standbys end at the same write, and only one of them has an earlier write of another journal.
+/// Two standbys end at the same write, and only one of them has an earlier write of another
+/// journal.
 #[test]
 fn torn_rollback_that_keeps_the_last_commit_is_detected() {
     let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };

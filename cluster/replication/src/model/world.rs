@@ -74,7 +74,8 @@ pub fn digest(value: impl Hash) -> u64 {
 pub struct World {
     pub(super) clusters: Vec<Rc<Cluster>>,
     pub(super) budget: Budget,
-    /// The last copy of each cluster's directory. Empty unless there may be removals or replacements.
+    /// The last copy of each cluster's directory. Empty unless there may be removals or
+    /// replacements.
     pub(super) copies: Vec<Option<Rc<Cluster>>>,
     pub(super) has_removal: bool,
     pub(super) replaced: u8,
@@ -153,7 +154,8 @@ impl World {
         (0..self.clusters.len()).flat_map(|at| of(at).map(move |action| (at, action))).collect()
     }
 
-    /// For random runs: progress is more likely than faults, and recent messages more than old ones.
+    /// For random runs: progress is more likely than faults, and recent messages more than old
+    /// ones.
     pub fn weight(&self, (_, action): (usize, Action)) -> u32 {
         match action {
             Action::Fetch | Action::Commit => 100,

@@ -1,4 +1,5 @@
-//! The standby's side: the coordinator takes the state's next step, which is usually to apply the primary's commits.
+//! The standby's side: the coordinator takes the state's next step, which is usually to apply the
+//! primary's commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::wire::{self, Message, Subscription};
 
 /// The primary sends many heartbeats within this time.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// While nothing is written, the checkpoint is stored this often, so that the primary can trim its journals.
+/// While nothing is written, the checkpoint is stored this often, so that the primary can trim its
+/// journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// If a standby still needs commits of an earlier timeline, it waits this long for that timeline's

@@ -1,4 +1,5 @@
-//! Switchover, failover and the other operator commands. They check, commit a transition and wait for its effects.
+//! Switchover, failover and the other operator commands. They check, commit a transition and wait
+//! for its effects.
 //!
 //! All progress is stored in the record. An interrupted operation therefore completes or is
 //! cancelled without its command, and the command can be repeated.
@@ -23,7 +24,8 @@ use crate::wire::check_versions;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for contacting other clusters and nodes, which may be down.
 const CONTACT_LIMIT: Duration = Duration::from_millis(1_500);
-/// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the lag to fall below this.
+/// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the lag to fall below
+/// this.
 const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.

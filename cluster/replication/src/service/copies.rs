@@ -1,4 +1,5 @@
-//! Replication in a copied data directory, which runs under another cluster id than the one in its record.
+//! Replication in a copied data directory, which runs under another cluster id than the one in its
+//! record.
 //!
 //! Such an *inherited* record stays stored, because `node confirm-move` may still declare the
 //! directory the original. The node hides the other clusters in the record, never changes it, and

@@ -1,4 +1,5 @@
-//! Writes the transactions that a fenced primary committed after the fork to files, before its rows are overwritten.
+//! Writes the transactions that a fenced primary committed after the fork to files, before its rows
+//! are overwritten.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

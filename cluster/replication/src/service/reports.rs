@@ -175,7 +175,8 @@ impl Replication {
         }
     }
 
-    /// Waits until the other nodes that are up have seen this node's timeline and role, or `limit` has passed.
+    /// Waits until the other nodes that are up have seen this node's timeline and role, or `limit`
+    /// has passed.
     pub(super) async fn until_nodes_see_role(&self, limit: Duration) {
         let agree = || {
             let (own, now, memory) = (self.presence().seen, self.uptime(), self.memory.lock());

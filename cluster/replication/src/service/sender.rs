@@ -1,4 +1,5 @@
-//! The primary's side of a stream of commits. It reads the journals at the standby's pace and is not on the commit path.
+//! The primary's side of a stream of commits. It reads the journals at the standby's pace and is
+//! not on the commit path.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +58,8 @@ impl Replication {
         }
     }
 
-    /// Fails unless this cluster's journals continue the history that ends at a fork, or at the start of a timeline.
+    /// Fails unless this cluster's journals continue the history that ends at a fork, or at the
+    /// start of a timeline.
     pub(super) async fn check_continues(&self, position: &StreamPosition) -> Result<()> {
         let record = self.record();
         let timelines = record.iter().flat_map(|record| record.state.history());

@@ -1,4 +1,5 @@
-//! Advances sequences in the commit of a failover, past the values that lost transactions may have used.
+//! Advances sequences in the commit of a failover, past the values that lost transactions may have
+//! used.
 
 use protocol::Timestamp;
 use protocol::transaction::Write;
