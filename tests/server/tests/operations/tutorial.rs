@@ -74,10 +74,7 @@ impl Running {
 
     fn finish(mut self) {
         let status = poll(LIMIT, || self.process.try_wait().expect("a child process"));
-        // `quorate sql` may exit with an error: the tutorial provokes a transaction conflict, and
-        // the exit code reports it because the input is not a terminal.
-        let succeeded =
-            status.is_some_and(|status| status.success() || self.command == "quorate sql");
+        let succeeded = status.is_some_and(|status| status.success());
         let output: Vec<String> = self.output.try_iter().collect();
         assert!(succeeded, "`{}` ended with {status:?}: {output:#?}", self.command);
     }
@@ -133,6 +130,11 @@ fn tutorial_commands_print_the_documented_output() {
         match line.strip_prefix("postgres=").and_then(|rest| rest.split_once("> ")) {
             Some((_, input)) => running.send(input),
             None if line == "^C" => running.signal(Signal::INT),
+            None if line.starts_with("ERROR:") => {
+                running.expect_output(line);
+                // The reader's shell stays open, but one with piped input exits at an error.
+                *running = Running::start(&running.command, folder.path());
+            }
             None => running.expect_output(line),
         }
     }
