@@ -71,7 +71,7 @@ fn check(name: &str) {
 
 #[test]
 fn golden_plans() {
-    check("golden_plans.txt");
+    check("plans.txt");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn golden_plans_of_nested_queries() {
 
 #[test]
 fn golden_errors() {
-    check("golden_errors.txt");
+    check("errors.txt");
 }
 
 /// A cascaded CHECK OPTION also checks the underlying views, innermost first.
