@@ -58,7 +58,7 @@ impl Row {
         let cell = |value: Option<f64>, digits: usize| {
             value.map_or_else(|| "none".to_owned(), |value| format!("{value:.digits$}"))
         };
-        let medians = self.medians.map(|median| cell(median, 0)).join(" |");
+        let medians = self.medians.map(|median| cell(median, 0)).join(" | ");
         format!("| {} | {medians} | {} |", self.what, cell(self.ratio, 2))
     }
 }
