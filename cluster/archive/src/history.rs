@@ -1,4 +1,4 @@
-//! Decides whether a position of the commit stream lies on the history that a node's journals hold.
+//! Checks that a commit stream position belongs to this node's history, not to a diverged copy.
 //!
 //! A copied or rolled-back data directory has the cluster id of its original and reuses its journal
 //! positions. If the clock went back, it also reuses its range of timestamps. Only the commits

@@ -461,8 +461,8 @@ fn read_identity(identity_file: &Path) -> Result<Identity, Exit> {
     })
 }
 
-/// Any component can fail over a corrupt block. If storage has recorded one, reports that as the
-/// cause of `exit`.
+/// A corrupt block can make any component fail. If storage has recorded a corrupt block, reports it
+/// as the cause of `exit`.
 pub fn attribute_to_corruption(exit: Exit, path: &Path) -> Exit {
     match storage::recorded_corruption(&path.join("storage")) {
         Some(reason) if exit.code == Code::Failure => match exit.message.contains(&reason) {

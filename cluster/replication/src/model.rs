@@ -192,7 +192,7 @@ fn timeline_that_is_begun_twice_after_a_rollback_has_two_different_starts() {
 }
 
 #[test]
-fn switching_primary_that_fails_over_after_its_removal_becomes_independent() {
+fn old_primary_removed_during_switchover_becomes_independent_on_failover() {
     use Action::{Commit, FailOver, Fetch, Receive, Remove, Request, TakeOver};
     let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
     let switchover = [(1, Request), (0, Receive(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn tiny_threshold_grows_up_to_the_normal_value() {
+    fn reduced_test_threshold_grows_and_is_capped_at_the_default() {
         assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
     }
 }

@@ -131,7 +131,7 @@ pub struct StateUpdate {
     pub prepared: Vec<(String, Option<PreparedStatement>)>,
     pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
     pub temporary: Option<TemporaryState>,
-    /// All held cursors; those not named are closed.
+    /// All held cursors. A cursor that is missing from this list has been closed.
     pub cursors: Vec<(String, CursorUpdate)>,
     pub unnamed_cursors: u64,
     pub random: u64,

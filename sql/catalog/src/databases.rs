@@ -38,7 +38,7 @@ pub fn cluster_descriptors() -> Vec<u8> {
     start(DESCRIPTOR_TABLE, &[OF_CLUSTER])
 }
 
-/// The key prefixes of the descriptors and of the names of a database other than `postgres`.
+/// The key prefixes of `database`'s rows in the descriptor and name tables. Not for `postgres`.
 pub fn own_rows(database: Oid) -> [Vec<u8>; 2] {
     let next = [&[OF_DATABASE][..], &database.to_be_bytes()].concat();
     [start(DESCRIPTOR_TABLE, &next), start(NAME_TABLE, &next)]

@@ -217,7 +217,7 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Back off only while the store is reachable, because a failed job may then have
+                // Raise the delay only while the store is reachable, when a failed job may have
                 // uploaded a lot of data. During an outage, attempts fail at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);

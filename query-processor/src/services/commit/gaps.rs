@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn gap_rejects_new_entries_and_grows_past_a_deleted_neighbour() {
+    fn exclusion_gap_conflicts_with_inserts_and_extends_past_deleted_entries() {
         for (before, after, start, expected) in [
             ("bdf", "bdf", 'd', Some('d')),
             ("bdf", "cd", 'd', Some('d')),

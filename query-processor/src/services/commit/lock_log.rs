@@ -1,9 +1,9 @@
-//! The lock log: the conflicts of recent commits that cannot be found by comparing rows.
+//! The lock log: what each commit locked, for conflict checks that row versions cannot answer.
 //!
 //! Each commit also writes a list of the row locks that it took, the table definitions that it
-//! claimed and the system rows that it wrote. Storage keeps these lists in commit order, for as
-//! long as it keeps row versions of the same age. Only [`revalidation`](super::revalidation) reads
-//! them.
+//! used or changed, and the system rows that it wrote. Storage keeps these lists in commit order,
+//! for as long as it keeps row versions of the same age. Only
+//! [`revalidation`](super::revalidation) reads them.
 
 use bytes::Bytes;
 use protocol::key::{

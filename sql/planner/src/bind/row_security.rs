@@ -266,7 +266,7 @@ fn guarded(input: Logical, terms: Vec<Expr>) -> Logical {
     }
 }
 
-/// Guards the table whose columns begin at `first`.
+/// Applies the row security conditions `terms` to the table whose first column id is `first`.
 fn guard_within(node: &mut Logical, first: ColumnId, terms: &mut Option<Vec<Expr>>) {
     let is_wanted = match node {
         Logical::Table(table) => table.first == first,

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_journal_is_rewritten_unchanged() {
+    fn newest_engine_log_is_rewritten_with_identical_bytes() {
         let folder = tempfile::tempdir().expect("a folder");
         store_row(folder.path());
         let path = folder.path().join(FIRST_JOURNAL);

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn goal_is_reached_at_its_bound_and_shown_only_in_json() {
+    fn goal_bound_is_inclusive_and_appears_only_in_json() {
         let mut report = Report::new(String::new());
         report.add("even", 3.0, "ms", Goal::AtMost(3.0));
         report.add("slow", 3.5, "ms", Goal::AtMost(3.0));

@@ -18,7 +18,7 @@ use crate::server::{Options, Server, free_address, http_get, program};
 use crate::wait::poll;
 use crate::{command, upgrades};
 
-/// The deployment's backup archive, as its nodes name it.
+/// The backup archive's path, which each node resolves against its working directory.
 pub const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub const ARCHIVE_KEY: &str = "/proc/self/cwd/archive.key";
 

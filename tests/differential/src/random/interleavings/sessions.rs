@@ -96,7 +96,7 @@ impl Session {
     fn open(address: &Address, settings: &str) -> Result<Session, String> {
         let failed = |error: io::Error| format!("{}:{}: {error}", address.host, address.port);
         let mut connection = Connection::open(address).map_err(failed)?;
-        // The round ends a deadlock itself, because the server's choice of a victim depends on
+        // The test breaks deadlocks itself, because the server's choice of a victim depends on
         // timing.
         let sql = format!(
             "set search_path = {SCHEMA}; set deadlock_timeout = '1h'; {settings}; select pg_backend_pid()"

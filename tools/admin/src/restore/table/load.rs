@@ -1,8 +1,8 @@
-//! Streams the past rows into the new table, which becomes visible atomically.
+//! Loads the restored rows into a new table, which becomes visible atomically.
 //!
-//! The first attempt is one transaction, which leaves nothing behind whatever happens to this
-//! process. If that exceeds the cluster's limits, the next one fills a staging table in smaller
-//! transactions, and the last of them renames it.
+//! The load first tries one transaction, so a crash leaves nothing behind. If that transaction
+//! exceeds the cluster's limits, the load fills a staging table in batches, and renames the table
+//! in its final transaction.
 
 use std::pin::pin;
 use std::time::Duration;
