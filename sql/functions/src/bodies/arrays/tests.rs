@@ -68,9 +68,8 @@ fn array_cat_rejects_subscript_overflow() {
 
 #[test]
 fn array_fill_rejects_subscript_overflow() {
-    let list = |value: i32| {
-        Datum::Array(Array::from_elements(oid::INT4, vec![Datum::Int4(value)]).into())
-    };
+    let list =
+        |value: i32| Datum::Array(Array::from_elements(oid::INT4, vec![Datum::Int4(value)]).into());
     let fill = |lower, length| {
         let arguments = [Datum::Int4(2), list(length), list(lower)];
         let types = [oid::INT4, oid::INT4_ARRAY, oid::INT4_ARRAY];
