@@ -133,7 +133,7 @@ async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     retry(&client, "delete from t where id = 1").await;
     let pause = stalled_at.elapsed();
     syncs.set("journal", 0);
-    println!("writes to the locked row paused for {pause:.1?}");
+    eprintln!("writes to the locked row paused for {pause:.1?}");
     assert!(pause < Duration::from_secs(30), "{pause:?}\n{}", servers[0].log());
 }
 
