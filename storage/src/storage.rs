@@ -212,6 +212,13 @@ impl Storage {
         Ok(stored.map(|bytes| decode_timestamp(&bytes)).transpose()?)
     }
 
+    /// The timestamp of the last applied commit that wrote `key`; `None` if storage has no version
+    /// of the key.
+    pub fn written_at(&self, key: &[u8]) -> Result<Option<Timestamp>, ReadError> {
+        let Some(stored) = self.engine.get(Space::Latest, key)? else { return Ok(None) };
+        Ok(Some(split_latest(&stored)?.0))
+    }
+
     /// Stores the applied positions although no transaction was written, so that
     /// [`Storage::persist`] returns them. A replica whose deliveries are filtered needs this,
     /// because it may go a long time without a transaction to write.

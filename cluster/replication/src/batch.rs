@@ -122,12 +122,17 @@ impl Batcher {
         // Skip the commits that were already sent. If the checkpoint is in the middle of a journal
         // entry, the stream returns that whole entry again.
         let done = self.end.position.watermark;
-        for (journal, commit) in commits.into_iter().filter(|(_, commit)| commit.tau_commit > done)
-        {
-            let (tau, state) = (commit.tau_commit, store::state_written_by(commit)?);
-            if tau > self.until
-                || state.as_ref().is_some_and(|new| new.timeline() != self.end.timeline)
-            {
+        let commits = (commits.into_iter().filter(|(_, commit)| commit.tau_commit > done))
+            .map(|(journal, commit)| Ok((journal, commit, store::state_written_by(commit)?)))
+            .collect::<Result<Vec<_>>>()?;
+        // A position includes all commits of a timestamp or none, so the timeline ends before
+        // every commit that has the timestamp of the one that begins the next timeline.
+        let next_timeline_at = commits.iter().find_map(|(_, commit, state)| {
+            (state.as_ref()?.timeline() != self.end.timeline).then_some(commit.tau_commit)
+        });
+        for (journal, commit, state) in commits {
+            let tau = commit.tau_commit;
+            if tau > self.until || Some(tau) == next_timeline_at {
                 let watermark = &mut self.end.position.watermark;
                 *watermark = tau.previous().min(self.until).max(*watermark);
                 self.is_over = true;
@@ -224,6 +229,7 @@ mod tests {
     use types::{Datum, oid};
 
     use super::*;
+    use crate::state::State;
     use crate::timeline::TimelineId;
 
     fn key(table: TableId) -> Bytes {
@@ -266,6 +272,27 @@ mod tests {
             Vec::from_iter(batches.iter().map(outline)),
             [(2, 11, 11, 1), (1, 12, 12, 1), (0, 12, 20, 5)]
         );
+    }
+
+    #[test]
+    fn timeline_ends_before_all_commits_with_the_timestamp_of_its_successor() {
+        let start = StreamPosition { watermark: Timestamp(10), ..StreamPosition::default() };
+        let state = State::first_primary(uuid::Uuid::from_u128(1), start.clone());
+        let key = [&key(REPLICATION_TABLE)[..], b"state"].concat().into();
+        let value = Some(serde_json::to_vec(&state).expect("plain data").into());
+        let successor = DecidedTransaction {
+            writes: vec![DecidedWrite { key, value }],
+            ..commit(12, LOCK_TABLE, 1)
+        };
+        let (earlier, tied) = (commit(11, LOCK_TABLE, 1), commit(12, LOCK_TABLE, 1));
+        let commits = [(JournalId(0), &earlier), (JournalId(0), &tied), (JournalId(1), &successor)];
+        let reached = StreamPosition { watermark: Timestamp(20), ..StreamPosition::default() };
+        let mut batcher = Batcher::new(Checkpoint::of_snapshot(TimelineId::default(), start), None);
+        batcher.cut(commits, &reached).expect("valid");
+        let end = &batcher.end().position;
+        assert!(batcher.is_over());
+        assert_eq!(end.watermark, Timestamp(11));
+        assert_eq!(end.last_commit, Some((earlier.id, Timestamp(11))));
     }
 
     #[test]

@@ -76,7 +76,8 @@ pub enum ForkCheck {
     OnHistory,
     /// The old primary was rolled back, so its rows may differ from those of the fork.
     Diverged,
-    /// The journals no longer reach back to the fork.
+    /// The journals no longer reach back to the fork, but the old primary's marker is the fork's.
+    /// The old primary therefore has no commit that the new primary lacks.
     Trimmed,
 }
 

@@ -178,6 +178,11 @@ impl Store {
         Ok(self.source.position())
     }
 
+    /// The commit timestamp of the last state transition that local storage has applied.
+    pub fn state_written_at(&self) -> Result<Option<Timestamp>> {
+        Ok(self.source.storage.written_at(&key(STATE))?)
+    }
+
     /// Whether `position` has no journal heads although the cluster version supports them.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)

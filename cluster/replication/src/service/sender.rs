@@ -74,7 +74,12 @@ impl Replication {
         match self.check_on_history(&fork.position, fork.last_write).await {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
-            Err(Error::Trimmed) => Ok(ForkCheck::Trimmed),
+            // A switching primary's last transition is its marker, and so is the fork's last write.
+            // If the two differ, this cluster was rolled back and may have commits of its own.
+            Err(Error::Trimmed) => match self.store.state_written_at()? == Some(fork.last_write) {
+                true => Ok(ForkCheck::Trimmed),
+                false => Ok(ForkCheck::Diverged),
+            },
             Err(error @ (Error::Unavailable(_) | Error::Refused(_) | Error::Removed)) => Err(error),
         }
     }

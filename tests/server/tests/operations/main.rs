@@ -17,6 +17,7 @@ mod outcome_retention;
 mod recycle;
 mod startup;
 mod statistics;
+mod trimmed_fork;
 mod tutorial;
 mod versions;
 

@@ -1,0 +1,107 @@
+//! An old primary that learns of its switchover's end only after it has trimmed the journal entries
+//! of the fork, and after the fork's transaction outcomes have expired.
+
+use std::path::PathBuf;
+
+use tests::connect::{connect, rows};
+use tests::rollback::{roll_back, snapshot};
+use tests::wait::poll;
+use tests::{Server, command, global};
+
+use crate::LIMIT;
+use crate::fake_kernel::{Daemon, FakeKernel};
+
+const COUNT: &str = "select count(*) from t";
+
+fn named_snapshot(server: &Server, name: &str) -> PathBuf {
+    let path = server.data_directory().with_extension(name);
+    let _ = std::fs::remove_dir_all(&path);
+    std::fs::rename(snapshot(server), &path).expect("renamed");
+    path
+}
+
+/// Snapshots the standby first, so that its snapshot is not ahead of the primary's.
+fn snapshot_both(primary: &Server, standby: &Server) -> [PathBuf; 2] {
+    [named_snapshot(standby, "saved"), named_snapshot(primary, "saved")]
+}
+
+fn roll_back_both(primary: &mut Server, standby: &mut Server, saved: &[PathBuf; 2]) {
+    roll_back(standby, &saved[0]);
+    roll_back(primary, &saved[1]);
+    primary.restart();
+    standby.restart();
+}
+
+async fn insert(primary: &Server, standby: &Server, sql: &str) {
+    rows(&connect(primary).await, sql).await;
+    global::converge(primary, standby, COUNT).await;
+}
+
+/// Leaves the primary switching and the standby dead. If the switchover completes before the kill,
+/// both clusters are rolled back for another attempt.
+async fn interrupt_switchover(primary: &mut Server, standby: &mut Server) {
+    for _ in 0..20 {
+        let saved = snapshot_both(primary, standby);
+        let directory = standby.data_directory();
+        let switchover =
+            std::thread::spawn(move || command::run(&directory, &["cluster", "switchover"]));
+        while global::status(primary)["role"] == "primary" && !switchover.is_finished() {}
+        standby.kill();
+        switchover.join().expect("no panic");
+        primary.stop();
+        primary.restart();
+        if global::status(primary)["role"] == "switching" {
+            return;
+        }
+        roll_back_both(primary, standby, &saved);
+        insert(primary, standby, "update t set v = v || '' where id = 0").await;
+    }
+    panic!("every switchover completed before the standby was killed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolled_back_old_primary_with_trimmed_journals_is_fenced_and_keeps_its_commits() {
+    let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
+    let mut primary = Server::start(kernel.options());
+    rows(&connect(&primary).await, "create table t (id int primary key, v text)").await;
+    let mut standby = global::standby(&primary, kernel.options());
+    insert(&primary, &standby, "insert into t values (0, '')").await;
+    let before_switchover = snapshot_both(&primary, &standby);
+    global::switchover(&standby);
+    let promoted = named_snapshot(&standby, "promoted");
+
+    // Both clusters forget the switchover, and the primary acknowledges more commits.
+    roll_back_both(&mut primary, &mut standby, &before_switchover);
+    let segments = std::fs::read_dir(primary.data_directory().join("journal")).expect("readable");
+    let paths = segments.map(|entry| entry.expect("readable").path());
+    let mut old_segments =
+        Vec::from_iter(paths.filter(|path| path.extension() == Some("log".as_ref())));
+    old_segments.sort();
+    old_segments.truncate(2);
+    for id in 1..=20 {
+        insert(&primary, &standby, &format!("insert into t values ({id}, repeat('c', 1000000))"))
+            .await;
+        // Each start begins a small WAL segment, which can be trimmed soon.
+        if id == 10 {
+            primary.stop();
+            primary.restart();
+        }
+    }
+    poll(LIMIT, || old_segments.iter().all(|path| !path.exists()).then_some(()))
+        .expect("the journal is trimmed");
+
+    // The primary commits a second marker for the same attempt. A day later, the standby returns
+    // with the timeline that it began at the first marker.
+    interrupt_switchover(&mut primary, &mut standby).await;
+    primary.kill();
+    kernel.set(Daemon::Timesyncd, 26 * 3_600_000);
+    roll_back(&mut standby, &promoted);
+    primary.restart();
+    standby.restart();
+    let status = global::wait_status(&primary, |status| {
+        status["epoch"] == 2 && (status["role"] != "fenced" || status["error"].is_string())
+    });
+    assert_eq!(status["role"], "fenced", "{status:#}");
+    assert!(status["error"].to_string().contains("--allow-data-loss"), "{status:#}");
+    assert_eq!(global::try_rows(&primary, COUNT).await.expect("it serves reads"), ["21"]);
+}
