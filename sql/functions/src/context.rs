@@ -168,7 +168,8 @@ pub trait EvalContext: Send + Sync {
         Ok(())
     }
 
-    /// `None` for built-in types, enums and ranges.
+    /// The structure of a user-defined type, such as the fields of a composite type. Returns `None`
+    /// for built-in types, enums and ranges.
     fn type_layout(&self, _type_oid: Oid) -> Option<TypeLayout> {
         None
     }

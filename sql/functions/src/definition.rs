@@ -48,7 +48,7 @@ pub enum FunctionBody {
     TypedScalar(TypedScalarFn),
     Set(SetFn),
     Aggregate(&'static AggregateDef),
-    /// Computed by the executor's window node, by name.
+    /// A window function. The executor's window node implements it, and identifies it by name.
     Window,
     /// Needs the session's catalog, like `pg_get_indexdef` or `has_table_privilege`. Dispatched by
     /// name to [`EvalContext::catalog_function`].
@@ -62,8 +62,8 @@ pub enum FunctionBody {
     },
 }
 
-/// The table form of a built-in [`FunctionDef`]. It has no destructor, so constants can use struct
-/// update syntax.
+/// A built-in [`FunctionDef`] as it is written in the static function tables. Unlike `FunctionDef`,
+/// it has no destructor, so constants can use struct update syntax.
 pub(crate) struct FunctionRow {
     pub oid: Oid,
     pub name: &'static str,
@@ -213,13 +213,13 @@ impl std::fmt::Debug for FunctionRef {
 pub struct OperatorDef {
     pub oid: Oid,
     pub name: Cow<'static, str>,
-    /// 0 for a prefix operator.
+    /// The type of the left operand, or 0 for a prefix operator.
     pub left: Oid,
     pub right: Oid,
     pub result: Oid,
     /// The `pg_proc` OID of the implementing function.
     pub function: Oid,
-    /// 0 if none.
+    /// The OID of the commutator operator, or 0 if there is none. `negator` follows the same rule.
     pub commutator: Oid,
     pub negator: Oid,
     /// Whether hash joins and merge joins can use the operator.
@@ -266,8 +266,9 @@ pub struct AggregateDef {
     pub start: fn(&[Oid]) -> Box<dyn Accumulator>,
     /// Rows in which an argument is NULL are skipped.
     pub skips_null: bool,
-    /// Direct arguments come first (`percentile_cont(0.5) WITHIN GROUP (ORDER BY x)`): 'n' normal,
-    /// 'o' ordered set, 'h' hypothetical set.
+    /// The kind, as in `pg_aggregate.aggkind`: 'n' normal, 'o' ordered-set, 'h' hypothetical-set.
+    /// For the last two, the direct arguments precede the aggregated ones: `0.5` precedes `x` in
+    /// `percentile_cont(0.5) WITHIN GROUP (ORDER BY x)`.
     pub kind: char,
 }
 
@@ -289,13 +290,13 @@ impl AggregateDef {
     }
 }
 
-/// The definition from CREATE AGGREGATE. Each call appends the resolved state and result types to
-/// its argument types.
+/// An aggregate defined by CREATE AGGREGATE. At each call, the binder appends the resolved state
+/// and result types to the list of argument types.
 pub struct UserDefinedAggregate {
     /// SFUNC: computes the next state from the state and the arguments.
     pub transition: FunctionRef,
     pub state: Oid,
-    /// INITCOND: the initial state as text; `None` is NULL.
+    /// INITCOND: the initial state as text. If `None`, the initial state is NULL.
     pub initial: Option<String>,
     /// FINALFUNC: computes the result from the state. Without one, the state is the result.
     pub finish: Option<FunctionRef>,

@@ -43,7 +43,8 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
     limits::check();
     match value {
         Datum::Oid(object) if names_an_object(type_oid) => Ok(match *object {
-            // An invalid operator prints as `0`, because `-` is an operator name.
+            // For `regoper` and `regoperator`, OID 0 prints as `0`, because the usual `-` would be
+            // an operator name.
             0 if matches!(type_oid, oid::REGOPER | oid::REGOPERATOR) => "0".to_owned(),
             0 => "-".to_owned(),
             object => context
@@ -51,7 +52,8 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
                 .or_else(|| text_search::builtin_name(type_oid, object))
                 .unwrap_or_else(|| object.to_string()),
         }),
-        // Object names need the session, so convert the elements to text first.
+        // Printing an object name, such as a `regclass`, needs the session's catalog, so convert
+        // the array's elements to text here before printing the array.
         Datum::Array(array) if names_an_object(array.element) => {
             let texts = mapped(array, oid::TEXT, |item| match item {
                 Datum::Null => Ok(Datum::Null),

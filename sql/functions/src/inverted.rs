@@ -34,7 +34,8 @@ pub use classes::OperatorClass;
 use crate::bodies::arguments::wrong_kind;
 use crate::bodies::extensions::trigrams;
 
-/// A longer entry is truncated to `CUT_ENTRY_BYTES`, followed by a hash of the whole entry.
+/// The longest index entry that is stored whole. A longer one is truncated to `CUT_ENTRY_BYTES`,
+/// followed by a hash of the whole entry.
 const MAXIMUM_ENTRY_BYTES: usize = 96;
 const CUT_ENTRY_BYTES: usize = 64;
 
@@ -46,17 +47,19 @@ pub enum InvertedClass {
     JsonbPath,
     TextSearch,
     Trigram,
-    /// One entry per value of this type, in the type's sort order.
+    /// The index stores one entry for each value of this scalar type. Entries are in the type's
+    /// sort order.
     Scalar(Oid),
     Range,
     Network,
     Hstore,
     Ltree,
-    /// No entries and no operators.
+    /// An operator class that stores no entries and supports no operators, so its index is never
+    /// searched.
     Opaque,
 }
 
-/// A condition on the entries of a row.
+/// A search of an inverted index: a condition on the set of index entries that a row has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryQuery {
     /// Any row can match, so the index cannot narrow the scan.
@@ -64,9 +67,9 @@ pub enum EntryQuery {
     /// No row matches.
     Nothing,
     Entry(Vec<u8>),
-    /// Any entry with this prefix.
+    /// Matches a row that has any index entry with this prefix.
     Prefix(Vec<u8>),
-    /// Any entry from the first to the second, both included.
+    /// Matches a row that has any index entry between these two, inclusive.
     Between(Vec<u8>, Vec<u8>),
     And(Vec<EntryQuery>),
     Or(Vec<EntryQuery>),
@@ -138,7 +141,9 @@ const NULL_ELEMENT: u8 = 1;
 const EMPTY_ARRAY: u8 = 2;
 
 impl InvertedClass {
-    /// Whether entries can be compared with those of an operand of this type.
+    /// Whether an index of this operator class can be searched with an operand of this type. A
+    /// scalar class needs an operand of its own type, except that integer and float widths may
+    /// differ.
     pub fn takes_operand(self, operand: Oid) -> bool {
         let family = |ty: Oid| match ty {
             oid::INT2 | oid::INT4 => oid::INT8,
@@ -197,7 +202,7 @@ impl InvertedClass {
     /// The entry query for the condition `value operator argument`.
     pub fn query(self, operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
         match (self, argument) {
-            // All these operators are strict.
+            // A NULL argument matches no row, because all supported operators are strict.
             (_, Datum::Null) => Ok(EntryQuery::Nothing),
             (InvertedClass::Scalar(ty), _) => {
                 Ok(intervals::scalar_query(operator, intervals::scalar_entry(argument, ty)?))

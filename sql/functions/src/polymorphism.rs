@@ -303,7 +303,8 @@ fn bind_compatible(
         ));
     }
     if let Some((range, subtype, multirange)) = range {
-        // Ranges have no casts, so their subtype must be the common type.
+        // A range cannot be cast to another range type, so its subtype must already be the common
+        // type of the `anycompatible` arguments.
         if subtype != common {
             return Err(range_mismatch());
         }

@@ -49,8 +49,8 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut shapes = write();
         shapes.by_number.remove(&self.number);
-        // Another session may have registered the shape under a new number while this waited for
-        // the lock.
+        // Remove the entry only if it is still ours: another session may have registered the same
+        // shape under a new number while this thread waited for the lock.
         if shapes.numbers.get(&self.shape).is_some_and(|(number, _)| *number == self.number) {
             shapes.numbers.remove(&self.shape);
         }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn shape_is_removed_when_its_last_owner_ends() {
+    fn record_shape_is_unregistered_when_the_last_session_using_it_ends() {
         let list = || vec!["owned twice".to_owned()];
         let (first, second) = (Retained::default(), Retained::default());
         let ty = first.enter(|| row_type(list()));

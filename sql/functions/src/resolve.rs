@@ -21,14 +21,16 @@ use crate::type_catalog::{
 /// Why a call could not be resolved. [`SqlError::from`] produces PostgreSQL's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResolveError {
-    /// The call as PostgreSQL prints it: `f(integer, b => text)`.
+    /// No function matches. `signature` is the call as PostgreSQL prints it, such as `f(integer, b
+    /// => text)`.
     UndefinedFunction {
         signature: String,
     },
     AmbiguousFunction {
         signature: String,
     },
-    /// `integer = text`, `- text`.
+    /// No operator matches. `signature` is the call as the error prints it, such as `integer =
+    /// text` or `- text`.
     UndefinedOperator {
         signature: String,
         operands: usize,
@@ -112,7 +114,7 @@ impl From<ResolveError> for SqlError {
     }
 }
 
-/// A call as written.
+/// A function call to resolve: its name and argument types, as written in the statement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Call<'a> {
     pub name: &'a str,
@@ -124,7 +126,8 @@ pub struct Call<'a> {
     pub variadic: bool,
     /// The user-defined functions of this name, in search path order.
     pub routines: &'a [FunctionRef],
-    /// Excludes built-in functions, because the name is qualified with a user schema.
+    /// If set, built-in functions are not considered, because the name is qualified with a user
+    /// schema.
     pub routines_only: bool,
 }
 
@@ -141,16 +144,18 @@ pub enum ArgumentSource {
 #[derive(Clone)]
 pub struct ResolvedFunction {
     pub definition: FunctionRef,
-    /// For each argument (before packing): where it comes from.
+    /// For each declared argument, whether the call or a default supplies it. Variadic arguments
+    /// are listed one by one, not yet packed into an array.
     pub sources: Vec<ArgumentSource>,
-    /// For each of `sources`: the type to coerce it to. `oid::ANY` is never among them: such an
-    /// argument keeps its type, an unknown literal becomes text.
+    /// The type to which each argument in `sources` must be coerced. It is never `oid::ANY`: an
+    /// argument declared as "any" keeps its own type, and an untyped literal becomes text.
     pub argument_types: Vec<Oid>,
     /// The arguments from this index on are packed into one array of this element type. `None` for
     /// VARIADIC "any", which takes them separately.
     pub pack: Option<(usize, Oid)>,
     pub result: SqlType,
-    /// Output columns if the function returns several, polymorphic types replaced.
+    /// The output columns, if the function returns several. Polymorphic types are replaced with the
+    /// actual ones.
     pub columns: Vec<(String, Oid)>,
 }
 
@@ -216,7 +221,8 @@ pub fn resolve_function(
             insert_candidate(types, &mut found, candidate);
         }
     }
-    // Defaulted arguments do not affect the choice.
+    // Compare only the arguments that the call supplies: arguments that take their defaults do not
+    // affect which overload is chosen.
     let declared: Vec<Vec<Oid>> = found.iter().map(Candidate::in_call_order).collect();
     let mut exact = (0..found.len()).filter(|position| declared[*position] == call.arguments);
     if let Some(position) = exact.next() {
@@ -454,7 +460,8 @@ pub fn resolve_operator(
 #[derive(Clone, Debug, Default)]
 pub struct UserDefinedOperators {
     pub operators: Vec<OperatorDef>,
-    /// Excludes built-in operators, because the name is qualified with a user schema.
+    /// If set, built-in operators are not considered, because the name is qualified with a user
+    /// schema.
     pub only: bool,
 }
 
@@ -544,7 +551,7 @@ fn exact_operator(types: &dyn TypeCatalog, given: &[Oid], declared: &[Vec<Oid>])
     if given[0] == oid::UNKNOWN { None } else { find(given) }
 }
 
-/// `integer = text`, as error messages print it.
+/// Formats an operator call for an error message, such as `integer = text`.
 pub fn operator_signature(
     types: &dyn TypeCatalog,
     name: &str,

@@ -15,13 +15,13 @@ use crate::definition::{Accumulator, UserDefinedAggregate};
 use crate::input_output;
 use crate::invoke::invoke;
 
-/// The running state of one group.
+/// The transition state of a user-defined aggregate for one group.
 pub(crate) struct UserDefinedAccumulator {
     aggregate: Arc<UserDefinedAggregate>,
-    /// The state type, followed by the argument types.
+    /// The aggregate's state type, followed by its argument types.
     types: Vec<Oid>,
     result: Oid,
-    /// `None` until the first call of `add` or `result`.
+    /// The transition state. It is `None` until the first call of `add` or `result`.
     state: Option<Datum>,
     /// The initial state is NULL, and no row has replaced it yet.
     awaits_first_row: bool,

@@ -36,7 +36,8 @@ fn constructor(name: &str, arguments: Vec<Oid>, result: Oid) -> FunctionDef {
     }
 }
 
-/// `name(lower, upper)` and `name(lower, upper, bounds)`.
+/// The constructor functions of a range type called `name`: `name(lower, upper)` and `name(lower,
+/// upper, bounds)`.
 pub fn of_range(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     let (element, range) = (ty.element, ty.range);
     vec![
@@ -48,7 +49,8 @@ pub fn of_range(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     ]
 }
 
-/// `name()`, `name(range)` and `name(range, …)`.
+/// The constructor functions of a multirange type called `name`: `name()`, `name(range)` and
+/// `name(range, …)`.
 pub fn of_multirange(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     let strict_constructor = |arguments, body| FunctionDef {
         strict: true,

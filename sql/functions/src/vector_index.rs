@@ -6,13 +6,13 @@ use types::Oid;
 /// The distance metric of a vector index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VectorClass {
-    /// `<->`
+    /// Euclidean distance, the operator `<->`.
     Euclidean,
-    /// `<#>`: the negative inner product.
+    /// The negative inner product, the operator `<#>`.
     InnerProduct,
-    /// `<=>`
+    /// Cosine distance, the operator `<=>`.
     Cosine,
-    /// `<+>`
+    /// Taxicab (L1) distance, the operator `<+>`.
     Taxicab,
 }
 
@@ -76,8 +76,8 @@ fn product(left: &[f32], right: &[f32]) -> f32 {
     sum(left, right, |left, right| left * right)
 }
 
-/// Sums in eight lanes and in a fixed order. Stored indexes depend on the result, so it must be the
-/// same on every machine.
+/// Sums `term` over corresponding elements, using eight partial sums that are combined in a fixed
+/// order. Stored indexes depend on the result, so its rounding must be the same on every machine.
 fn sum(left: &[f32], right: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
     let mut lanes = [0.0_f32; 8];
     let (left_parts, right_parts) = (left.chunks_exact(8), right.chunks_exact(8));

@@ -155,7 +155,7 @@ pub struct ColumnStatistics {
     /// As in `pg_stats`: if positive, the number of distinct values; if negative, minus their ratio
     /// to the row count.
     pub distinct: f64,
-    /// Values with the fraction of rows that have them.
+    /// The most common values, each with the fraction of rows that have it.
     pub most_common: Vec<(Datum, f64)>,
     /// Ascending bounds of an equi-depth histogram over the values not in `most_common`.
     pub histogram: Vec<Datum>,

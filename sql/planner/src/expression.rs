@@ -25,7 +25,7 @@ pub enum Expr {
         index: usize,
         ty: SqlType,
     },
-    /// `$n`, 0-based.
+    /// The statement parameter `$n`. `number` is 0-based, so it is 0 for `$1`.
     Parameter {
         number: usize,
         ty: SqlType,
@@ -42,7 +42,7 @@ pub enum Expr {
         operand: Box<Expr>,
         negated: bool,
     },
-    /// `IS [NOT] TRUE / FALSE / UNKNOWN`: `None` is UNKNOWN.
+    /// `IS [NOT] TRUE`, `FALSE` or `UNKNOWN`. `value` is `None` for UNKNOWN.
     BooleanTest {
         operand: Box<Expr>,
         value: Option<bool>,
@@ -55,8 +55,8 @@ pub enum Expr {
         equal: FunctionRef,
         negated: bool,
     },
-    /// The binder turns `CASE x WHEN y` into conditions. An operand that is not a column or a
-    /// constant is bound by [`Expr::Let`].
+    /// A searched CASE. The binder rewrites `CASE x WHEN y` to conditions `x = y`. Unless `x` is a
+    /// column or a constant, an enclosing [`Expr::Let`] evaluates it once.
     Case {
         branches: Vec<(Expr, Expr)>,
         otherwise: Option<Box<Expr>>,
@@ -72,7 +72,7 @@ pub enum Expr {
         equal: FunctionRef,
         ty: SqlType,
     },
-    /// GREATEST, LEAST.
+    /// `GREATEST(…)` or `LEAST(…)`.
     Extreme {
         greatest: bool,
         arguments: Vec<Expr>,
@@ -126,7 +126,8 @@ pub enum Expr {
     },
     /// Converts a value to a domain type. Fails with 23502 or 23514 if a constraint is violated.
     DomainCheck(Box<DomainCheck>),
-    /// `SET a[1] = value`, `SET a.b = value`: the new value of the whole column.
+    /// An assignment to part of a column, as in `SET a[1] = value` or `SET a.b = value`. It
+    /// evaluates to the new value of the whole column.
     Assign(Box<ElementAssignment>),
 }
 
@@ -138,7 +139,9 @@ pub struct DomainCheck {
     pub schema: String,
     pub name: String,
     pub not_null: bool,
-    /// Constraint names with conditions; the conditions read VALUE from `slot`. Only FALSE fails.
+    /// The name and condition of each CHECK constraint. The conditions read VALUE from the
+    /// execution parameter `slot`. A constraint is violated only if its condition is FALSE, not if
+    /// it is NULL.
     pub checks: Vec<(String, Expr)>,
     pub slot: ExecParameter,
 }
@@ -157,7 +160,8 @@ pub struct ElementAssignment {
 pub enum AssignmentTarget {
     /// A field of a composite value, 0-based. `types` are the types of all its fields.
     Field { index: usize, types: Vec<Oid> },
-    /// Subscripts of an array; a slice takes an array value.
+    /// An element or slice of an array, selected by subscripts. The value assigned to a slice is
+    /// itself an array.
     Subscripts { element: Oid, subscripts: Vec<SubscriptBounds> },
 }
 
@@ -219,7 +223,8 @@ pub struct SubPlan {
 #[derive(Clone)]
 pub enum SubPlanKind {
     Exists,
-    /// At most one row (21000 otherwise), NULL if none.
+    /// A scalar subquery. It gives NULL if there is no row, and fails with 21000 if there are
+    /// several.
     Scalar,
     /// `ARRAY(SELECT …)`.
     Array {
@@ -245,7 +250,7 @@ pub struct Aggregate {
     pub definition: &'static AggregateDef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
-    /// `WITHIN GROUP` direct arguments, over the group's keys.
+    /// The direct arguments of a `WITHIN GROUP` aggregate, as expressions over the grouping keys.
     pub direct: Vec<Expr>,
     pub distinct: bool,
     pub order_by: Vec<SortKey>,
@@ -291,8 +296,8 @@ pub enum FrameMode {
 #[derive(Clone)]
 pub enum FrameBound {
     UnboundedPreceding,
-    /// With RANGE, the offset comes with the functions that add it to and subtract it from the
-    /// order key.
+    /// `offset PRECEDING`. In RANGE mode, the second field holds the functions that add the offset
+    /// to the ORDER BY key and subtract it from the key.
     Preceding(Expr, Option<RangeOffset>),
     CurrentRow,
     Following(Expr, Option<RangeOffset>),

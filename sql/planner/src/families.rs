@@ -22,9 +22,10 @@ use crate::walk::type_of;
 pub enum Family {
     Integer,
     Float,
-    /// Compared by their bytes. The binder compares sort keys where a collation has another order.
+    /// Strings that are compared by their bytes. If a collation defines another order, the binder
+    /// compares the strings' sort keys instead.
     Text,
-    /// `char(n)`: trailing blanks do not count.
+    /// `char(n)` strings, whose trailing blanks are ignored in comparisons.
     Padded,
     /// Any other type is a family of its own.
     Single(Oid),
@@ -50,15 +51,16 @@ impl Family {
         }
     }
 
-    /// The family in which a comparison operator compares. `None` if it is user-defined or spans
-    /// two families.
+    /// The type family in which a comparison operator compares its operands. Returns `None` if the
+    /// operator is user-defined or its operand types are in different families.
     pub fn of_operator(function: &FunctionDef) -> Option<Family> {
         let &[left, right] = &*function.arguments else { return None };
         let family = Family::of(left);
         (function.oid < oid::FIRST_USER_OID && family == Family::of(right)).then_some(family)
     }
 
-    /// As [`Family::of_operator`], for a whole comparison.
+    /// If the term is a call of a comparison operator, returns the type family in which it
+    /// compares; see [`Family::of_operator`].
     pub fn of_comparison(term: &Expr) -> Option<Family> {
         let Expr::Call(call) = term else { return None };
         Family::of_operator(&call.function)
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn converted_operands_compare_as_their_operators_do() {
+    fn converting_comparison_operands_to_one_type_preserves_the_result() {
         let mut checked = 0;
         for (name, wanted) in [("=", Ordering::Equal), ("<", Ordering::Less)] {
             for operator in tables::operators_named(name) {
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn lossy_conversions_are_rejected() {
+    fn comparison_operand_conversion_rejects_lossy_type_pairs() {
         for (from, to) in [
             (oid::INT8, oid::INT4),
             (oid::FLOAT8, oid::FLOAT4),

@@ -10,9 +10,9 @@ use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::walk::type_of;
 
-/// Converts the `ctid` handles that a client sent, in a `tid` or `tid[]`, to row keys. The
-/// arguments are the value, whether each row must exist, and the ids of the tables to search. The
-/// executor implements this function.
+/// Converts `ctid` values that a client sent, as a `tid` or `tid[]`, to row keys. The function's
+/// arguments are that value, whether each row must exist, and the ids of the tables to search. The
+/// executor implements it.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
 /// Returns its argument, so that any expression can appear in FROM.
 pub(crate) static IDENTITY: FunctionDef =
@@ -62,12 +62,12 @@ pub(crate) static DATE_BOUND: FunctionDef = define(
     }),
 );
 
-/// The greatest element of an array that is not NULL, or NULL if there is none.
+/// A function that returns the greatest non-NULL element of an array, or NULL if there is none.
 pub(crate) static ARRAY_MAX: FunctionDef = define(
     "array_max",
     FunctionBody::TypedScalar(|_, arguments, _, ty| Ok(extreme_element(&arguments[0], ty, true))),
 );
-/// As [`ARRAY_MAX`], for the least element.
+/// Like [`ARRAY_MAX`], but returns the least element.
 pub(crate) static ARRAY_MIN: FunctionDef = define(
     "array_min",
     FunctionBody::TypedScalar(|_, arguments, _, ty| Ok(extreme_element(&arguments[0], ty, false))),
@@ -141,8 +141,9 @@ fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         .map(Datum::TimestampTz)
 }
 
-/// Around a change of the zone's offset, local times are not in the order of their instants. So the
-/// bound takes the least or the greatest offset of the surrounding days.
+/// Converts a `timestamptz` to a lower or upper bound in local time. Around a change of the time
+/// zone's offset, local times are not in the order of their instants, so the bound uses the least
+/// or the greatest offset of the surrounding days.
 fn local_bound(session: &dyn EvalContext, arguments: &[Datum]) -> Option<i64> {
     let instant = match arguments[0] {
         Datum::TimestampTz(instant) if instant != i64::MIN && instant != i64::MAX => instant,

@@ -43,7 +43,7 @@ pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, explain};
 /// The context in which a statement is planned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlanOptions<'a> {
-    /// Declared types of `$1` …; 0 is undeclared.
+    /// The declared types of the parameters `$1` …; 0 means that the type is to be inferred.
     pub parameter_types: &'a [Oid],
     /// The statement populates a materialized view, which other statements may not modify.
     pub fills: bool,
@@ -54,13 +54,14 @@ pub struct PlanOptions<'a> {
     pub is_stored: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
-    /// A variable hides a column of the same name.
+    /// If a name matches both a variable and a column, it refers to the variable.
     pub prefers_variables: bool,
     /// The statement takes no parameters: `$n` is an error instead of declaring one.
     pub without_parameters: bool,
     /// The query belongs to a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
-    /// For a custom plan, which is valid for these values of `$1` … only.
+    /// The values of `$1` … when a custom plan is requested. The plan is then valid only for these
+    /// values.
     pub parameter_values: &'a [Datum],
 }
 
@@ -115,7 +116,8 @@ pub fn bind_expression_for_relation(
     })
 }
 
-/// As [`bind_expression_for_relation`], from a syntax tree, with the clause that errors name.
+/// Like [`bind_expression_for_relation`], but takes a syntax tree instead of SQL text. `clause` is
+/// the clause that error messages name.
 pub fn bind_syntax_for_relation(
     relation: &Arc<Relation>,
     expr: &syntax::ast::Expr,

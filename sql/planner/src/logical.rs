@@ -46,7 +46,8 @@ pub struct ColumnFacts {
     /// The source table, if the column is an unchanged table column; otherwise 0.
     pub table: Oid,
     pub attribute: AttributeNumber,
-    /// For estimates only: an outer join or a grouping set can still make it NULL.
+    /// Whether the column is declared NOT NULL. Use this only for estimates: an outer join or a
+    /// grouping set can still make the column NULL.
     pub is_declared_not_null: bool,
 }
 
@@ -70,7 +71,8 @@ pub struct Columns {
     pub working_tables: usize,
     /// For each working table, the number of references to it in its recursive term.
     pub working_uses: Vec<usize>,
-    /// For each working table, the hidden SEARCH and CYCLE columns of its single reference.
+    /// For each working table of a recursive query, the hidden SEARCH and CYCLE columns of the scan
+    /// that reads it. A working table has only one such scan.
     pub working_hidden: Vec<Vec<ColumnId>>,
 }
 
@@ -279,7 +281,8 @@ pub struct Aggregation {
     pub sets: Vec<Vec<usize>>,
     pub aggregates: Vec<(ColumnId, Aggregate)>,
     pub mask: Option<ColumnId>,
-    /// The column of [`crate::plan::AggregateNode::marks_failed_groups`].
+    /// The output column that tells whether a group's aggregates raised an error; see
+    /// [`crate::plan::AggregateNode::marks_failed_groups`].
     pub failed: Option<ColumnId>,
 }
 
@@ -298,7 +301,7 @@ pub struct SetOperation {
     /// Two inputs, or more for UNION ALL, each with its output columns.
     pub inputs: Vec<(Logical, Vec<ColumnId>)>,
     pub columns: Vec<ColumnId>,
-    /// The inputs are a partitioned table's partitions.
+    /// Set if this operation is the UNION ALL of a partitioned table's partitions.
     pub partitions: Option<Box<PartitionedTable>>,
 }
 
@@ -310,8 +313,9 @@ pub struct PartitionedTable {
     /// parent table.
     pub is_target: bool,
     pub levels: Vec<Level>,
-    /// For each input, its path in the partition tree: pairs of a level and a position among that
-    /// level's members.
+    /// For each scanned partition, its path from the root of the partition tree. Each step is an
+    /// index into `levels`, for one partitioned table, and the position of a partition among that
+    /// table's partitions.
     pub paths: Vec<Vec<(usize, usize)>>,
     /// The conditions used for pruning, over the parent table's columns.
     pub conditions: Vec<Expr>,
@@ -325,7 +329,7 @@ pub struct Recursive {
     pub step: Logical,
     pub step_columns: Vec<ColumnId>,
     pub distinct: bool,
-    /// WITH queries inside the step that read the working table.
+    /// The ids of the WITH queries inside the recursive term that read the working table.
     pub dependent_ctes: Vec<usize>,
     pub columns: Vec<ColumnId>,
 }
@@ -554,10 +558,11 @@ pub struct BoundReturning {
 pub struct BoundInsert {
     pub target: Target,
     pub input: Logical,
-    /// One per column of the row.
+    /// The plan columns that hold the values to insert, one for each column of the table.
     pub columns: Vec<ColumnId>,
-    /// The id of the first column of the stored row, which RETURNING reads and which is the
-    /// existing row in ON CONFLICT. `proposed` is the id of the first column of the EXCLUDED row.
+    /// The id of the first column of the row in the table: the row that RETURNING reads, and the
+    /// existing row in ON CONFLICT. The next field, `proposed`, is the id of the first column of
+    /// the EXCLUDED row.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,
@@ -573,7 +578,8 @@ pub struct BoundUpdate {
     pub input: Logical,
     /// First column of the old row; the row key follows it.
     pub old: ColumnId,
-    /// First column of the new row, which only RETURNING and view checks name.
+    /// The id of the first column of the updated row. Only RETURNING and the checks on the new row
+    /// refer to these columns.
     pub new: ColumnId,
     pub assignments: Vec<(usize, Expr)>,
     pub returning: Option<BoundReturning>,

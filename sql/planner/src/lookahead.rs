@@ -11,12 +11,13 @@ use crate::walk;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lookahead {
     pub rows: usize,
-    /// The peers of the current row are needed as well.
+    /// Whether the rows that tie with the current row in the window's ORDER BY (its peers) are
+    /// needed too.
     pub has_peers: bool,
 }
 
-/// The combined lookahead of the calls. `None` if one needs the whole partition, or must not be
-/// evaluated twice.
+/// How many following rows the window function calls need, taken together. Returns `None` if any
+/// call needs the whole partition, or must not be evaluated twice.
 pub fn lookahead<'c>(calls: impl IntoIterator<Item = &'c WindowCall>) -> Option<Lookahead> {
     calls.into_iter().try_fold(Lookahead::default(), |all, call| {
         let own = of_call(call)?;

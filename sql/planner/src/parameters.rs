@@ -15,8 +15,9 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// A full scan that filters by a parameter and costs more than this makes replanning cheap by
-/// comparison. `COSTLY_RANGE_SCAN` is the same limit for a range scan.
+/// Cost thresholds above which a scan that filters by a parameter is expensive enough that planning
+/// again for each parameter value is cheap by comparison. One is for full scans, the other for
+/// range scans.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value is unusually common if it matches `COMMON_FACTOR` times the average number of rows, and
@@ -85,7 +86,8 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
         return found;
     }
-    // If every table is read by a unique key for a known number of rows, there is no better plan.
+    // The flags below detect a plan that reads every table by a unique key, for a known number of
+    // rows. No parameter value can improve such a plan.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, deciding| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
@@ -184,8 +186,8 @@ fn first_parameter(expr: &Expr) -> Option<usize> {
     found
 }
 
-/// Visits the nodes of a statement and its subqueries, each with the expressions whose values the
-/// planner could use.
+/// Visits the plan nodes of a statement and its subqueries. With each node, `visit` gets those of
+/// its expressions whose values could change the planner's choices.
 fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
     for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
         visit_node(plan, visit);
@@ -215,7 +217,8 @@ fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
 struct Parts<'p> {
     inputs: Vec<&'p Plan>,
     deciding: Vec<&'p Expr>,
-    /// Other expressions that commonly contain subqueries.
+    /// Expressions whose values do not affect the plan, but that commonly contain subqueries to
+    /// visit.
     others: Vec<&'p Expr>,
 }
 

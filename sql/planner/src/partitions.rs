@@ -28,23 +28,26 @@ pub enum Term {
         level: usize,
         column: usize,
         comparison: Comparison,
-        /// An expression without columns: a single value or, with `any`, an array of alternatives.
-        /// `None` for a NULL test.
+        /// The value that the partition key is compared with, as an expression without columns. If
+        /// `any` is set, it is an array of alternatives. `None` for a NULL test.
         value: Option<Expr>,
         any: bool,
         /// The length of a `char(n)` key.
         padded_to: Option<usize>,
     },
-    /// At least one of the arms holds.
+    /// A disjunction: at least one of the inner lists holds, and each list is a conjunction of
+    /// terms.
     Either(Vec<Vec<Term>>),
 }
 
-/// The restrictions on a partitioned table, and the position of each input in its partition tree.
+/// What partition pruning needs: the restrictions on a partitioned table's keys, and the position
+/// of each scanned partition in the partition tree.
 #[derive(Clone)]
 pub struct Pruning {
     pub members: Vec<Arc<Members>>,
-    /// For each input, its path in the partition tree: pairs of a level and a position among that
-    /// level's members.
+    /// For each scanned partition, its path from the root of the partition tree. Each step is an
+    /// index into `members`, for one partitioned table, and the position of a partition among that
+    /// table's partitions.
     pub paths: Vec<Vec<(usize, usize)>>,
     pub terms: Vec<Term>,
 }
@@ -73,7 +76,7 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// The restrictions that a condition puts on the keys.
+    /// The restrictions that a condition puts on the partition keys.
     fn terms(&self, condition: &Expr) -> Vec<Term> {
         limits::check();
         match condition {
@@ -112,7 +115,8 @@ impl Keys<'_> {
         }
     }
 
-    /// The restrictions of a comparison, or of its negation.
+    /// The restrictions that a comparison, or its negation if `negated`, puts on the partition
+    /// keys.
     fn comparison_terms(&self, condition: &Expr, negated: bool) -> Vec<Term> {
         let (Expr::Call(call), Some((left, comparison, right))) =
             (condition, selectivity::comparison(condition))
@@ -144,8 +148,8 @@ impl Keys<'_> {
         }
     }
 
-    /// One term for each partition key that equals `operand`. The value, or with `any` its
-    /// elements, must be of the operand's family.
+    /// Builds one pruning term for each partition key that is the expression `operand`. The
+    /// compared value (with `any`, each of its elements) must be in the operand's type family.
     fn terms_on(
         &self,
         operand: &Expr,
@@ -163,9 +167,10 @@ impl Keys<'_> {
                 let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
-                // Rows are routed to partitions by their key including trailing blanks. So keys
-                // that compare equal but are padded differently can be in any partition, and no
-                // partition can be pruned.
+                // Rows are routed to partitions by their key including trailing blanks. If the key
+                // has no fixed length, or is a hashed array of `char(n)`, keys that compare equal
+                // may be padded differently and can be in any partition. No partition can be pruned
+                // then.
                 let is_scattered = is_padded && padded_to.is_none()
                     || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
                 if value.is_some() && is_scattered {
@@ -179,7 +184,8 @@ impl Keys<'_> {
     }
 }
 
-/// The disjunction of the arms. Empty if one arm restricts nothing.
+/// Builds the pruning restriction for an OR from those of its branches. The result is empty if any
+/// branch restricts nothing.
 fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
     let arms: Option<Vec<Vec<Term>>> = arms.map(|arm| (!arm.is_empty()).then_some(arm)).collect();
     arms.map(Term::Either).into_iter().collect()
@@ -201,7 +207,8 @@ fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restrict
             Comparison::Less | Comparison::LessOrEqual | Comparison::Equal => {
                 text.extend(std::iter::repeat_n(' ', missing));
             }
-            // Padding only makes a key greater.
+            // A lower bound needs no adjustment, because padding with blanks only makes a key
+            // greater.
             Comparison::Greater | Comparison::GreaterOrEqual => {}
             Comparison::IsNull | Comparison::IsNotNull => {}
         }
@@ -223,16 +230,16 @@ impl Pruning {
         Pruning { members, paths, terms }
     }
 
-    /// For each input, whether it may have matching rows. `value` evaluates an expression, or
-    /// returns `None` if it is not known yet.
+    /// For each partition, whether it may have matching rows. `value` evaluates an expression, or
+    /// returns `None` if its value is not known yet.
     pub fn kept(&self, value: &dyn Fn(&Expr) -> SqlResult<Option<Datum>>) -> SqlResult<Vec<bool>> {
         let mut kept = vec![true; self.paths.len()];
         self.narrow(&self.terms, &mut vec![Vec::new(); self.members.len()], value, &mut kept)?;
         Ok(kept)
     }
 
-    /// Clears `kept` for the inputs that cannot satisfy both the terms and the `known`
-    /// restrictions, which are listed by level.
+    /// Sets `kept` to false for each partition that cannot satisfy both `terms` and the `known`
+    /// restrictions. `known` has one list for each partitioning level.
     fn narrow(
         &self,
         terms: &[Term],

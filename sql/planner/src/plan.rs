@@ -40,7 +40,7 @@ pub struct Estimate {
 
 #[derive(Clone)]
 pub enum Operator {
-    /// Rows of expressions; no FROM is one row without columns.
+    /// Literal rows of expressions. A SELECT without FROM reads a single row without columns.
     Values {
         rows: Vec<Vec<Expr>>,
     },
@@ -53,8 +53,8 @@ pub enum Operator {
         equals: Vec<(usize, Expr)>,
         filter: Option<Expr>,
     },
-    /// With `one_time`, the condition uses no input column and is evaluated once, before the input
-    /// starts.
+    /// Keeps the rows that satisfy `condition`. If `one_time` is set, the condition uses no input
+    /// column and is evaluated once, before the input starts.
     Filter {
         input: Box<Plan>,
         condition: Expr,
@@ -70,7 +70,8 @@ pub enum Operator {
         input: Box<Plan>,
         items: Vec<ProjectSetItem>,
     },
-    /// FROM f(…) WITH ORDINALITY, ROWS FROM (…): no input columns.
+    /// Functions in FROM, including `ROWS FROM (…)` and `WITH ORDINALITY`. This operator has no
+    /// input.
     FunctionScan {
         functions: Vec<SetCall>,
         ordinality: bool,
@@ -108,11 +109,11 @@ pub enum Operator {
         input: Box<Plan>,
         keys: Vec<Expr>,
     },
-    /// Rows: group keys, then aggregates; then, with several grouping sets, the GROUPING() bit mask
-    /// (int4) last.
+    /// Groups rows and computes aggregates. Each output row has the group keys, then the
+    /// aggregates, then, with several grouping sets, the `int4` bit mask for GROUPING().
     Aggregate(Box<AggregateNode>),
-    /// Rows: the input's columns, then the calls' results. The input is sorted by partition, then
-    /// order.
+    /// Computes window functions. Each output row has the input's columns, then the results of
+    /// `calls`. The input must be sorted by `partition`, then by `order`.
     Window {
         input: Box<Plan>,
         partition: Vec<Expr>,
@@ -130,11 +131,13 @@ pub enum Operator {
         kind: SetKind,
         all: bool,
     },
+    /// Concatenates or merges the rows of its inputs, for UNION ALL and partitioned tables.
     /// `pruning` skips inputs at run time, once the parameters are known.
     Append {
         inputs: Vec<Plan>,
         pruning: Option<Box<Pruning>>,
-        /// If there are keys, every input is sorted by them, and their rows are merged.
+        /// If not empty, every input is sorted by these keys, and the inputs are merged in that
+        /// order.
         order: Vec<SortKey>,
     },
     /// WITH RECURSIVE: `step` reads the working table by [`Operator::WorkingTable`] of the same id.
@@ -158,11 +161,13 @@ pub enum Operator {
     Materialize {
         input: Box<Plan>,
     },
-    /// FOR UPDATE / FOR KEY SHARE …: `tables` name the column that holds each table's row key.
+    /// Locks rows for FOR UPDATE, FOR KEY SHARE and the like. Each entry of `tables` names the
+    /// input column that holds one table's row key.
     LockRows {
         input: Box<Plan>,
         tables: Vec<LockTarget>,
-        /// The consumer may stop early, so rows are locked one at a time.
+        /// The parent may stop reading early, for example under LIMIT, so rows are locked one at a
+        /// time.
         is_limited: bool,
     },
     Insert(Box<Insert>),
@@ -185,10 +190,12 @@ pub struct Statement {
     pub relations: Vec<RelationUse>,
     /// The user-defined functions that the statement calls, for privileges and dependencies.
     pub routines: Vec<Oid>,
-    /// Small, bounded work (point look-ups, short VALUES): may run on the connection's own task.
+    /// Whether the statement does only small, bounded work, such as point lookups or a short VALUES
+    /// list. It may then run directly on the task that serves the connection.
     pub is_trivial: bool,
-    /// Whether the statement never waits and calls no user-defined function. Such a statement may
-    /// also run on the connection's own task, as long as it finishes quickly.
+    /// Whether the statement never blocks and calls no user-defined function. Like a trivial
+    /// statement, it may run directly on the task that serves the connection, but only as long as
+    /// it finishes quickly.
     pub is_self_contained: bool,
 }
 
@@ -246,7 +253,8 @@ pub struct Scan {
     pub direction: protocol::storage::Direction,
     /// The output columns.
     pub columns: Vec<ScanColumn>,
-    /// Over the output columns. It is pushed down to storage where possible.
+    /// The condition that rows must satisfy, as an expression over the scan's output columns. It is
+    /// pushed down to storage where possible.
     pub filter: Option<Expr>,
     /// A constant limit on the number of rows, after filtering.
     pub limit: Option<u64>,
@@ -270,16 +278,17 @@ pub struct Nearest {
     pub limit: Expr,
     pub offset: Option<Expr>,
     pub effort: Effort,
-    /// The distance, for EXPLAIN.
+    /// The distance expression that the search orders by. It is kept for EXPLAIN.
     pub condition: Expr,
 }
 
-/// The minimum number of lists that a search of a vector index reads.
+/// The minimum number of lists (clusters of nearby vectors) that a search of a vector index reads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effort {
-    /// A fixed number, from `ivfflat.probes`.
+    /// Read a fixed number of lists, set by `ivfflat.probes`.
     Lists(u32),
-    /// A multiple of the square root of the number of lists. The factor is `hnsw.ef_search` / 40.
+    /// Read this factor times the square root of the number of lists. The factor is
+    /// `hnsw.ef_search` / 40.
     Root(f64),
 }
 
@@ -299,8 +308,8 @@ impl Effort {
 #[derive(Clone)]
 pub struct Bitmap {
     pub source: BitmapSource,
-    /// For EXPLAIN, over the scan's columns: the conditions that the indexes use, and in `rest` the
-    /// others.
+    /// The conditions that the index searches use; the next field, `rest`, holds the scan's other
+    /// conditions. Both are expressions over the scan's columns, and are kept for EXPLAIN.
     pub recheck: Expr,
     pub rest: Option<Expr>,
 }
@@ -308,14 +317,15 @@ pub struct Bitmap {
 #[derive(Clone)]
 pub enum BitmapSource {
     Index {
-        /// Position in `relation.indexes`.
+        /// The position of the searched index in `relation.indexes`.
         index: usize,
-        /// Position among the index's columns.
+        /// The position of the searched column among the index's columns.
         column: usize,
         class: functions::inverted::InvertedClass,
         operator: &'static str,
         argument: Expr,
-        /// The whole condition, over the scan's columns: for EXPLAIN.
+        /// The whole condition that this search implements, as an expression over the scan's
+        /// columns. It is kept for EXPLAIN.
         condition: Expr,
         estimate: Estimate,
     },
@@ -323,7 +333,8 @@ pub enum BitmapSource {
     Ranges {
         index: usize,
         ranges: Vec<IndexRange>,
-        /// Over the scan's columns: for EXPLAIN.
+        /// The condition that these ranges implement, as an expression over the scan's columns. It
+        /// is kept for EXPLAIN.
         condition: Expr,
         estimate: Estimate,
     },
@@ -332,7 +343,7 @@ pub enum BitmapSource {
 }
 
 impl BitmapSource {
-    /// The position of the first index that it reads.
+    /// The position, in the table's index list, of the first index that this source reads.
     pub fn first_index(&self) -> Option<usize> {
         match self {
             BitmapSource::Index { index, .. } | BitmapSource::Ranges { index, .. } => Some(*index),
@@ -350,9 +361,9 @@ pub enum ScanColumn {
     /// The row's storage key, which is its `ctid`. Update, Delete and LockRows need it.
     RowKey,
     TableOid,
-    /// The row's version stamp.
+    /// The system column `xmin`, which identifies the version of the row.
     Xmin,
-    /// Zero: a visible row has not been replaced.
+    /// The system column `xmax`. It is always zero, because a visible row has not been replaced.
     Xmax,
 }
 
@@ -364,9 +375,11 @@ pub struct IndexRange {
     pub equal: Vec<EqualTo>,
     pub low: Option<Bound>,
     pub high: Option<Bound>,
-    /// The column after the equal ones is not NULL. A bound implies that.
+    /// Whether the range excludes NULLs in the first index column that is not fixed by equality. A
+    /// lower or upper bound on that column excludes them too.
     pub not_null: bool,
-    /// Looks up rows by their storage key (`ctid`) instead. The other fields are then empty.
+    /// If set, the scan looks up rows by this storage key (`ctid`) instead of by index columns. The
+    /// other fields are then empty.
     pub row: Option<Expr>,
 }
 
@@ -433,7 +446,8 @@ pub struct AggregateNode {
     pub aggregates: Vec<Aggregate>,
     /// The input is sorted by the keys, so the rows of a group are adjacent.
     pub sorted: bool,
-    /// The executor appends the grouping mask column.
+    /// Whether the executor appends a column with the bit mask that identifies each row's grouping
+    /// set, for `GROUPING()`.
     pub with_grouping_mask: bool,
     /// An error caused by a group's values does not fail the statement. That group's aggregates are
     /// NULL, and an extra boolean column at the end marks it.
@@ -450,7 +464,8 @@ pub enum JoinKind {
     Semi,
     /// Left rows without a match; yields left columns only.
     Anti,
-    /// NOT IN: as Anti, but NULLs on either side make the comparison unknown.
+    /// The anti-join for NOT IN. It differs from `Anti` in that a NULL on either side makes the
+    /// comparison unknown, which also rejects the left row.
     NullAwareAnti,
 }
 
@@ -459,8 +474,8 @@ pub struct NestedLoop {
     pub left: Plan,
     pub right: Plan,
     pub kind: JoinKind,
-    /// Evaluated over the left row, and passed to the right side before each of its runs (LATERAL,
-    /// inner index lookups).
+    /// The execution parameters of the right side, each with an expression over the left row. They
+    /// are set before each rescan of the right side, for LATERAL references and index lookups.
     pub parameters: Vec<(ExecParameter, Expr)>,
     /// The join condition, evaluated over the left row followed by the right row.
     pub condition: Option<Expr>,
@@ -484,7 +499,7 @@ pub struct HashJoin {
 
 #[derive(Clone)]
 pub struct MergeJoin {
-    /// Both sides sorted ascending, nulls last, by their keys.
+    /// The left input. Both inputs are sorted by their join keys, ascending with NULLs last.
     pub left: Plan,
     pub right: Plan,
     pub kind: JoinKind,
@@ -496,10 +511,10 @@ pub struct MergeJoin {
 #[derive(Clone)]
 pub struct IndexJoin {
     pub left: Plan,
-    /// Inner, Left, Semi or Anti.
+    /// The join kind, which is one of `Inner`, `Left`, `Semi` and `Anti`.
     pub kind: JoinKind,
-    /// The scan that runs for each left row. The values of its ranges are over the left row, and
-    /// its filter is over its own columns.
+    /// The index scan that runs for each left row. Its range bounds are expressions over the left
+    /// row, and its filter is an expression over its own columns.
     pub scan: Scan,
     /// The join condition that the scan does not cover, evaluated over the left row followed by the
     /// scan's columns.
@@ -516,7 +531,8 @@ pub enum SetKind {
 #[derive(Clone)]
 pub struct LockTarget {
     pub relation: Arc<Relation>,
-    /// The input column that holds the row's key; NULL (outer join) locks nothing.
+    /// The input column that holds the row's key. If it is NULL, as for an unmatched row of an
+    /// outer join, nothing is locked.
     pub key_column: usize,
     pub strength: LockStrength,
     pub wait: LockWait,
@@ -532,7 +548,8 @@ pub struct Target {
     pub indexes: Vec<TargetIndex>,
     pub outgoing: Vec<OutgoingKey>,
     pub incoming: Vec<IncomingKey>,
-    /// Stored generated columns: position in the row, and expression over the row.
+    /// The stored generated columns: each one's position in the row, and its expression over that
+    /// row.
     pub generated: Vec<(usize, Expr)>,
     /// The defaults for ON DELETE or ON UPDATE SET DEFAULT: position in the row, and expression.
     pub defaults: Vec<(usize, Expr)>,
@@ -548,17 +565,18 @@ pub struct Target {
 pub struct Exclusion {
     pub constraint: Oid,
     pub name: String,
-    /// A deferrable key, and not an exclusion constraint.
+    /// True for a deferrable unique or primary key, false for an exclusion constraint.
     pub is_key: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
-    /// Position in `relation.indexes`.
+    /// The position, in `relation.indexes`, of the index that enforces the constraint.
     pub index: usize,
-    /// The index's keys, bound.
+    /// The bound key expressions of the index that enforces the constraint.
     pub keys: TargetIndex,
     /// The number of leading index columns that are compared by `=`.
     pub equal: usize,
-    /// The only remaining column is ascending and holds ranges that must not overlap.
+    /// Whether exactly one index column follows those compared by `=`, and that column is ascending
+    /// and holds ranges that must not overlap.
     pub is_ordered: bool,
     /// Tests whether two rows conflict. It is evaluated over the index columns of one row followed
     /// by those of the other. `None` if any two rows with equal leading columns conflict.
@@ -607,8 +625,8 @@ pub struct Check {
 #[derive(Clone)]
 pub struct PolicyCheck {
     pub row: CheckedRow,
-    /// The name of a restrictive policy. If `None`, the condition is the OR of the permissive
-    /// policies.
+    /// The name of the restrictive policy that this check enforces. If `None`, the condition is the
+    /// OR of the permissive policies.
     pub policy: Option<String>,
     pub condition: Expr,
 }
@@ -630,19 +648,21 @@ pub enum CheckedRow {
 #[derive(Clone)]
 pub struct TargetIndex {
     pub index: Index,
-    /// One per key column of the index.
+    /// The expression of each key column of the index.
     pub keys: Vec<Expr>,
     pub predicate: Option<Expr>,
 }
 
-/// A foreign key of the target itself: the parent row must exist.
+/// A foreign key from the table being written to a parent table. The referenced parent row must
+/// exist.
 #[derive(Clone)]
 pub struct OutgoingKey {
     pub constraint: Constraint,
     pub parent: Arc<Relation>,
     /// Position of the unique index in `parent.indexes`.
     pub parent_index: usize,
-    /// Positions in the target's row, in the order of the parent index's columns.
+    /// The positions of the referencing columns in the row being written, in the order of the
+    /// referenced index's columns.
     pub columns: Vec<usize>,
 }
 
@@ -653,9 +673,9 @@ pub struct IncomingKey {
     /// The referencing table. The executor binds it as a write target only when a cascade reaches
     /// it.
     pub child: Arc<Relation>,
-    /// Positions in the child's row.
+    /// The positions of the referencing columns in the child table's row.
     pub child_columns: Vec<usize>,
-    /// Positions in the target's row.
+    /// The positions of the referenced columns in the row being written.
     pub columns: Vec<usize>,
     /// An index of the child that starts with these columns (position in `child.indexes`), if there
     /// is one.
@@ -669,7 +689,7 @@ pub struct Insert {
     /// defaults filled in.
     pub input: Plan,
     pub on_conflict: Option<OnConflict>,
-    /// Evaluated over the stored row followed by its system columns.
+    /// The RETURNING list. It is evaluated over the stored row followed by its system columns.
     pub returning: Option<Vec<Expr>>,
     /// The WITH CHECK OPTION conditions, evaluated over the new row. A violation fails with 44000.
     /// The `name` of each check is the name of its view.
@@ -700,9 +720,11 @@ pub struct Update {
     pub target: Target,
     /// Yields the old full row, then its row key, then the other columns that the statement needs.
     pub input: Plan,
-    /// Position in the row, and expression over the input row.
+    /// The SET items: the position of each assigned column in the table's row, and its new value as
+    /// an expression over the input row.
     pub assignments: Vec<(usize, Expr)>,
-    /// Evaluated over the new row, followed by the input row and the new row's system columns.
+    /// The RETURNING list. It is evaluated over the new row, followed by the input row and the new
+    /// row's system columns.
     pub returning: Option<Vec<Expr>>,
     /// WITH CHECK OPTION conditions, over the new row.
     pub view_checks: Vec<Check>,
@@ -715,9 +737,10 @@ pub struct Update {
 #[derive(Clone)]
 pub struct Delete {
     pub target: Target,
-    /// As for [`Update`].
+    /// Yields the full row to delete, then its row key, then the other columns that the statement
+    /// needs, like the input of [`Update`].
     pub input: Plan,
-    /// Evaluated over the old row followed by the input row.
+    /// The RETURNING list. It is evaluated over the deleted row followed by the input row.
     pub returning: Option<Vec<Expr>>,
 }
 
@@ -729,8 +752,8 @@ pub struct Merge {
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// Evaluated over the new row (the old one for DELETE), followed by the input row, the text of
-    /// `merge_action()` and the row's system columns.
+    /// The RETURNING list. It is evaluated over the new row (the old one for DELETE), followed by
+    /// the input row, the text of `merge_action()` and the row's system columns.
     pub returning: Option<Vec<Expr>>,
 }
 

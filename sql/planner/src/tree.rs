@@ -1,4 +1,4 @@
-//! Walks over logical trees that also enter the subqueries of their expressions.
+//! Traversals of logical trees that also descend into the subqueries of their expressions.
 
 use functions::Volatility;
 
@@ -72,7 +72,7 @@ pub fn is_volatile(node: &mut Logical, subqueries: &mut Subqueries) -> bool {
     found
 }
 
-/// As [`walk::is_volatile`], looking into subqueries.
+/// Like [`walk::is_volatile`], but also examines the subqueries of the expression.
 pub fn is_volatile_expression(expr: &Expr, subqueries: &mut Subqueries) -> bool {
     let mut found = walk::is_volatile(expr);
     each_node_in(expr, subqueries, &mut |node| found = found || is_volatile_node(node));

@@ -189,13 +189,13 @@ pub fn children<'e>(expr: &'e Expr, visit: &mut dyn FnMut(&'e Expr)) {
     }
 }
 
-/// The expressions of an aggregate call.
+/// Calls `visit` with each expression of an aggregate call.
 pub fn aggregate_mut(call: &mut Aggregate, visit: &mut dyn FnMut(&mut Expr)) {
     call.arguments.iter_mut().chain(&mut call.direct).chain(&mut call.filter).for_each(&mut *visit);
     call.order_by.iter_mut().for_each(|key| visit(&mut key.expression));
 }
 
-/// The expressions of a window call.
+/// Calls `visit` with each expression of a window function call.
 pub fn window_mut(call: &mut WindowCall, visit: &mut dyn FnMut(&mut Expr)) {
     call.arguments.iter_mut().chain(&mut call.filter).for_each(&mut *visit);
     for bound in [&mut call.frame.start, &mut call.frame.end] {
@@ -364,8 +364,8 @@ pub fn same(left: &Expr, right: &Expr) -> bool {
     same_text(left, right) && !is_volatile(left)
 }
 
-/// Structural equality regardless of volatility, by which ORDER BY and GROUP BY match the select
-/// list.
+/// Whether two expressions are structurally equal, even if they are volatile. ORDER BY and GROUP BY
+/// items are matched to the select list this way.
 pub fn same_text(left: &Expr, right: &Expr) -> bool {
     limits::check();
     let heads = match (left, right) {
@@ -481,7 +481,8 @@ pub fn conjuncts(condition: Expr, into: &mut Vec<Expr>) {
     }
 }
 
-/// The opposite of [`conjuncts`]; `None` for no terms.
+/// Combines the terms with AND, which is the inverse of [`conjuncts`]. Returns `None` if there are
+/// no terms.
 pub fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     match terms.len() {
         0 => None,

@@ -70,17 +70,17 @@ fn check(name: &str) {
 }
 
 #[test]
-fn golden_plans() {
+fn query_plans_match_golden_file() {
     check("plans.txt");
 }
 
 #[test]
-fn golden_plans_of_nested_queries() {
+fn nested_query_plans_match_golden_file() {
     check("more.txt");
 }
 
 #[test]
-fn golden_errors() {
+fn planner_errors_match_golden_file() {
     check("errors.txt");
 }
 
@@ -116,7 +116,7 @@ fn long_in_and_or_lists_plan_in_linear_time() {
 }
 
 #[test]
-fn deep_nesting_is_an_error_not_a_crash() {
+fn planning_deeply_nested_queries_does_not_overflow_the_stack() {
     let calls = format!("SELECT {}1{}", "abs(".repeat(390), ")".repeat(390));
     let _ = run(&calls);
     let tables = format!("{}SELECT 1{}", "SELECT * FROM (".repeat(390), ") s".repeat(390));
@@ -126,7 +126,7 @@ fn deep_nesting_is_an_error_not_a_crash() {
 }
 
 #[test]
-fn rewritten_conditions_search_indexes() {
+fn planner_rewrites_negated_and_nested_conditions_to_use_indexes() {
     for sql in [
         "SELECT name FROM users WHERE NOT (id <> 1 OR age = 3)",
         "SELECT name FROM users WHERE (id = 1) = true",
@@ -142,7 +142,7 @@ fn rewritten_conditions_search_indexes() {
 }
 
 #[test]
-fn run_conditions_limit_only_unpartitioned_windows() {
+fn rank_filter_adds_a_limit_only_to_unpartitioned_windows() {
     for (call, is_limited) in [
         ("rank() OVER (ORDER BY id)", true),
         ("dense_rank() OVER (ORDER BY id)", true),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Debug)]
 pub struct CallFrame {
     function: String,
-    /// 0 outside any statement.
+    /// The line of the statement being executed, or 0 outside any statement.
     line: AtomicU32,
     /// The current statement's name in CONTEXT, such as `assignment`.
     activity: Mutex<&'static str>,
@@ -19,7 +19,7 @@ pub struct CallFrame {
 }
 
 impl CallFrame {
-    /// `function` is the name with the argument types.
+    /// Creates the frame of a call. `function` is the function's name with its argument types.
     pub fn new(function: String, caller: Option<Arc<CallFrame>>) -> Arc<CallFrame> {
         let (line, activity, activity_address) = Default::default();
         Arc::new(CallFrame { function, line, activity, activity_address, caller })
@@ -46,7 +46,7 @@ impl CallFrame {
         }
     }
 
-    /// `innermost`, followed by a line for each caller.
+    /// Builds an error's CONTEXT text: the line `innermost`, followed by a line for each caller.
     pub(crate) fn with_callers(&self, innermost: String) -> String {
         let callers = std::iter::successors(self.caller.as_ref(), |frame| frame.caller.as_ref());
         callers.fold(innermost, |text, frame| text + "\n" + &frame.describe())

@@ -11,7 +11,7 @@ pub enum Returns {
     Value,
     Set,
     Nothing,
-    /// The function returns its OUT parameters.
+    /// The function's result consists of its OUT parameters.
     Arguments,
     Procedure,
 }
@@ -64,8 +64,8 @@ impl Parser<'_> {
                 let message = format!("variable \"{first}\" is declared CONSTANT");
                 Err(self.error_at(token, "22005", message))
             }
-            // Only an unqualified name is rejected: a qualifier may be a label or the function's
-            // name.
+            // Reject an unknown name only if it is unqualified. In a qualified name, the first part
+            // may be a block label or the function's name instead of a variable.
             None if target.len() == 1 => {
                 let message = format!("\"{first}\" is not a known variable");
                 Err(self.error_at(token, sqlstate::SYNTAX_ERROR, message))

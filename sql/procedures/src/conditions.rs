@@ -1,6 +1,6 @@
 //! Names of error conditions that handlers and RAISE may use.
 
-/// PL/pgSQL's names with their SQLSTATEs.
+/// The condition names that PL/pgSQL accepts in EXCEPTION and RAISE, each with its SQLSTATE.
 const CONDITIONS: &[(&str, &str)] = &[
     ("successful_completion", "00000"),
     ("warning", "01000"),

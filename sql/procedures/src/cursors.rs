@@ -107,7 +107,8 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    /// Runs a bound cursor's query with its arguments.
+    /// Evaluates the arguments of a cursor that was declared with a query (`CURSOR FOR …`), and
+    /// runs that query.
     fn rows_of(&mut self, cursor: &Cursor, arguments: &CursorArguments) -> SqlResult<NewCursor> {
         let values =
             cursor.ordered(arguments).map_err(|message| error(sqlstate::SYNTAX_ERROR, message))?;

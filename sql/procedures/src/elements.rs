@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn set_element_grows_an_array_at_both_ends() {
+    fn plpgsql_element_assignment_grows_an_array_at_both_ends() {
         let mut array = Datum::Null;
         set(&mut array, &[3], 30).expect("a new array");
         let first = array.clone();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn set_element_checks_multidimensional_bounds() {
+    fn plpgsql_element_assignment_checks_multidimensional_bounds() {
         let dimensions = vec![ArrayDimension { length: 2, lower: 1 }; 2];
         let elements = (1..=4).map(Datum::Int4).collect();
         let mut square = Datum::Array(Arc::new(Array { element: oid::INT4, dimensions, elements }));

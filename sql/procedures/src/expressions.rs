@@ -27,7 +27,8 @@ struct Prepared<'a> {
     values: Vec<Datum>,
     /// The variable that receives the result, unless that variable is a record or NOT NULL.
     target: Option<usize>,
-    /// For `a := a || x` and `a := array_append(a, x)`: the index of `a`, and the expression `x`.
+    /// Set if the statement is `a := a || x` or `a := array_append(a, x)`. Holds the index of the
+    /// variable `a`, and the expression `x`.
     append: Option<(usize, Box<dyn Expression>)>,
 }
 

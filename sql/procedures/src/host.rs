@@ -54,14 +54,16 @@ pub struct NewCursor {
     pub query: String,
     pub scrolls: bool,
     pub rows: Rows,
-    /// The tables whose row keys follow the columns; see [`Host::with_row_keys`].
+    /// The tables whose row keys are appended to each row of the cursor, after its columns; see
+    /// [`Host::with_row_keys`].
     pub tables: Vec<Oid>,
 }
 
 /// An expression that reads no table and calls no user-defined function, so it needs no statement
 /// of its own.
 pub trait Expression {
-    /// The positions of the bindings that it reads.
+    /// The positions, in the list of variable bindings, of the variables that this expression
+    /// reads.
     fn inputs(&self) -> Vec<usize>;
 
     fn result_type(&self) -> SqlType;
@@ -69,7 +71,8 @@ pub trait Expression {
     /// Whether the catalog, the transaction and the settings are unchanged since preparation.
     fn is_current(&self) -> bool;
 
-    /// `values` holds each input at the position of its binding.
+    /// Evaluates the expression. `values` holds the value of each variable that it reads, at the
+    /// position of that variable's binding.
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
     /// If this expression is `array_append(a, x)` or `a || x` for a binding `a`, returns the
@@ -151,7 +154,7 @@ pub trait Host {
     /// Starts the subtransaction of a block with exception handlers.
     fn mark(&self) -> Mark;
 
-    /// Undoes the changes made since `mark`, after the block failed.
+    /// Rolls back the changes made since the savepoint `mark`, after a block raised an error.
     fn roll_back_to(&self, mark: Mark) -> SqlResult<()>;
 
     /// Ends the innermost subtransaction, after its block completed or was rolled back.

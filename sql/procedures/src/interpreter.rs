@@ -10,14 +10,14 @@ use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, State
 use crate::variables::anonymous_fields;
 
 const ALL: usize = usize::MAX;
-/// The number of statements and iterations between interrupt checks. Long-running SQL makes its own
-/// checks.
+/// The number of statements and loop iterations between checks for cancellation. An SQL statement
+/// checks for cancellation itself while it runs.
 const STEPS_PER_CHECK: u32 = 16;
 
 /// An argument of the call, which the body sees as a variable.
 #[derive(Clone, Debug)]
 pub struct Argument {
-    /// Empty for an unnamed argument.
+    /// The argument's name; empty for an unnamed argument.
     pub name: String,
     pub ty: SqlType,
     pub fields: Option<Vec<(String, SqlType)>>,
@@ -62,7 +62,7 @@ pub(crate) enum Flow {
     Return,
 }
 
-/// One call of a function.
+/// The execution state of one call of a PL/pgSQL function.
 pub struct Interpreter<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) signature: &'a Signature,
@@ -638,7 +638,7 @@ fn leave_block(flow: Flow, label: Option<&String>) -> Flow {
     }
 }
 
-/// A statement's name in CONTEXT.
+/// The name by which an error's CONTEXT field refers to this kind of statement.
 fn statement_name(kind: &Kind) -> &'static str {
     match kind {
         Kind::Block(_) => "statement block",

@@ -26,8 +26,9 @@ impl VariableConflict {
 }
 
 impl Parser<'_> {
-    /// Parses the directives and returns the mode of `#variable_conflict`. The others only request
-    /// debugging output and are ignored.
+    /// Parses the `#` directives at the start of a body, and returns the mode that
+    /// `#variable_conflict` sets. The other directives only request debugging output and are
+    /// ignored.
     pub(crate) fn directives(&mut self) -> Parse<Option<VariableConflict>> {
         let mut conflict = None;
         while self.accept("#") {

@@ -32,7 +32,8 @@ impl ParseError {
 }
 
 impl From<ParseError> for SqlError {
-    /// The resulting location is relative to the body.
+    /// Converts the error. Its location is an offset in the function body, not in the enclosing
+    /// statement.
     fn from(error: ParseError) -> SqlError {
         let mut failure = SqlError::new(error.sqlstate, error.message);
         failure.fields_mut().location =
@@ -162,7 +163,8 @@ impl Parser<'_> {
         Ok(parts)
     }
 
-    /// `[1][2:3].f` after a target.
+    /// Parses the subscripts and field selections that follow an assignment target, such as
+    /// `[1][2:3].f`.
     fn parts(&mut self) -> Parse<Vec<Part>> {
         let mut parts = Vec::new();
         loop {
@@ -460,7 +462,7 @@ impl Parser<'_> {
         Ok(Statement { line, kind })
     }
 
-    /// The body of a loop that declares its variable.
+    /// Parses the body of a loop that declares its own loop variable, with `variable` in scope.
     pub(crate) fn loop_body_with(&mut self, variable: &str) -> Parse<Vec<Statement>> {
         self.names.iter_mut().for_each(|names| names.push((variable.to_owned(), false)));
         let body = self.loop_body();

@@ -64,7 +64,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A variable name or `$n`, as in ALIAS FOR.
+    /// Parses a variable name or `$n`, as it appears after ALIAS FOR.
     pub(crate) fn alias(&mut self) -> Parse<String> {
         if self.accept("$") {
             return Ok(format!("${}", self.number()?));

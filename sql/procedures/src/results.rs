@@ -40,7 +40,8 @@ impl Interpreter<'_> {
         let is_trigger = result.oid == oid::TRIGGER;
         let is_row = self.signature.fields.is_some() || result.oid == oid::RECORD;
         let problem = match (&value, &self.signature.fields) {
-            // The result of AFTER and statement triggers is ignored.
+            // Return NULL for a trigger that returns NULL or has no row type. The latter are AFTER
+            // and statement triggers, whose result is ignored.
             (Datum::Null, _) | (_, None) if is_trigger => return Ok(Datum::Null),
             (Datum::Record(values), Some(fields)) if values.len() != fields.len() => {
                 if is_trigger {

@@ -3,7 +3,7 @@
 /// A word, literal or symbol of the body.
 #[derive(Clone, Debug)]
 pub struct Token {
-    /// In lower case for an unquoted word.
+    /// The token's text. An unquoted word is folded to lower case.
     pub text: String,
     /// Whether the token is an unquoted word, and so may be a keyword.
     pub word: bool,

@@ -10,7 +10,7 @@ pub struct Block {
     pub declarations: Vec<Declaration>,
     pub body: Vec<Statement>,
     pub handlers: Vec<Handler>,
-    /// `#variable_conflict`; in the outermost block only.
+    /// The mode that the `#variable_conflict` directive sets. Only the outermost block has one.
     pub variable_conflict: Option<crate::VariableConflict>,
     /// The variables that shadow outer ones; set in the outermost block only.
     pub shadowing: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Declaration {
     pub line: u32,
     /// The original variable of `name ALIAS FOR original`.
     pub alias: Option<String>,
-    /// `name CURSOR FOR …`.
+    /// Set for a cursor declaration, `name CURSOR FOR …`.
     pub cursor: Option<std::sync::Arc<Cursor>>,
 }
 
@@ -51,7 +51,7 @@ pub struct Cursor {
 /// A cursor's arguments, by position or name.
 pub type CursorArguments = Vec<(Option<String>, String)>;
 
-/// The direction and row count of FETCH or MOVE. ALL is `i64::MAX`.
+/// The direction and row count of FETCH or MOVE. The count `ALL` is stored as `i64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Direction {
     Forward(i64),
@@ -77,14 +77,15 @@ pub enum Opened {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Handler {
-    /// SQLSTATEs, or classes ending in `000`; `None` is OTHERS.
+    /// The errors that this handler catches: SQLSTATEs, or whole classes ending in `000`. `None`
+    /// stands for OTHERS.
     pub conditions: Vec<Option<String>>,
     pub body: Vec<Statement>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statement {
-    /// 1-based, within the body.
+    /// The 1-based line number of the statement within the function body.
     pub line: u32,
     pub kind: Kind,
 }
@@ -123,7 +124,7 @@ pub enum Kind {
     Null,
     Assign {
         target: Vec<String>,
-        /// `a[1][2] := …`.
+        /// The subscripts and fields that follow the variable, as in `a[1][2] := …`.
         parts: Vec<Part>,
         value: String,
     },
@@ -131,7 +132,8 @@ pub enum Kind {
         branches: Vec<(String, Vec<Statement>)>,
         otherwise: Vec<Statement>,
     },
-    /// With an operand, the conditions compare with the variable [`CASE_OPERAND`].
+    /// A CASE statement. If it has an operand, each branch's condition compares a value with the
+    /// hidden variable [`CASE_OPERAND`], which holds the operand.
     Case {
         operand: Option<String>,
         branches: Vec<(String, Vec<Statement>)>,
@@ -176,7 +178,7 @@ pub enum Kind {
     Fetch {
         cursor: Vec<String>,
         step: Step,
-        /// `None` for MOVE.
+        /// The INTO targets of FETCH; `None` for MOVE.
         into: Option<Vec<Vec<String>>>,
     },
     Close {
@@ -191,7 +193,7 @@ pub enum Kind {
         array: String,
         body: Vec<Statement>,
     },
-    /// EXIT, or CONTINUE.
+    /// An EXIT or CONTINUE statement.
     Leave {
         is_continue: bool,
         label: Option<String>,
@@ -223,7 +225,8 @@ pub enum Kind {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Raise {
-    /// Lower case; `exception` if none was written.
+    /// The level of the RAISE, such as `notice`, in lower case. It is `exception` if none was
+    /// written.
     pub level: String,
     pub format: Option<String>,
     /// The format literal as written, if it has escapes or continuation lines. It is then evaluated
@@ -232,7 +235,7 @@ pub struct Raise {
     pub arguments: Vec<String>,
     /// A condition's name or SQLSTATE.
     pub condition: Option<String>,
-    /// Option names in lower case with their expressions.
+    /// The USING options: each name, in lower case, with its expression.
     pub options: Vec<(String, String)>,
     /// `RAISE;`, which rethrows the error being handled.
     pub reraise: bool,
@@ -293,7 +296,8 @@ struct Children<'a> {
     bodies: Vec<&'a [Statement]>,
 }
 
-/// Returns the text of a static query. For a dynamic query, adds its expressions instead.
+/// Returns the SQL text of a static query. For a dynamic query (EXECUTE), returns `None` and
+/// appends the expressions of its text and its USING list to `expressions`.
 fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a String>) -> Option<&'a str> {
     match source {
         Source::Sql(text) => Some(text.as_str()),
@@ -305,7 +309,8 @@ fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a String>) -> Opt
     }
 }
 
-/// A nested block yields nothing here: [`Block::each_text`] visits it.
+/// Returns the SQL and the nested statements directly inside a statement. For a nested block it
+/// returns nothing, because [`Block::each_text`] visits that block itself.
 fn children(kind: &Kind) -> Children<'_> {
     let mut query = None;
     let mut expressions: Vec<&String> = Vec::new();

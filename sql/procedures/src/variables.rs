@@ -176,7 +176,8 @@ impl Interpreter<'_> {
         }
     }
 
-    /// The names, types and values of [`Interpreter::slots`].
+    /// The name, type and value of each variable that [`Interpreter::slots`] lists, in the form in
+    /// which they are passed to SQL.
     pub(crate) fn bindings(&self) -> Vec<Binding> {
         let binding = |slot: Slot| {
             let (qualifier, name, ty) = match slot {

@@ -1,5 +1,5 @@
-//! Functions under the locale `C`, in which only ASCII characters have a case or belong to a
-//! character class.
+//! Variants of text functions for the locale `C`, in which only ASCII characters have a case or
+//! belong to a character class.
 //!
 //! The binder replaces a function with its [`variant`], which runs the same body in a context whose
 //! `is_ascii_locale` is true.
@@ -66,8 +66,8 @@ pub fn variant(function: &FunctionDef) -> Option<&'static FunctionDef> {
     static VARIANTS: OnceLock<Vec<FunctionDef>> = OnceLock::new();
     let variants = VARIANTS.get_or_init(|| {
         variants! {
-            // In order: lower, upper and initcap; ILIKE; regular expression operators; regular
-            // expression functions.
+            // The OIDs below are, in this order: lower, upper and initcap; ILIKE; the regular
+            // expression operators; the regular expression functions.
             Scalar scalar: 870 871 872;
             Scalar scalar: 1633 1634 1635 1636 1660 1661;
             Scalar scalar: 79 1238 1239 1240 1241 1252 1254 1256 1656 1657 1658 1659;

@@ -58,7 +58,8 @@ pub(super) fn options(tag: &str) -> SqlResult<CollatorOptions> {
             ("ks", "level1") => options.strength = Some(Strength::Primary),
             ("ks", "level2") => options.strength = Some(Strength::Secondary),
             ("ks", "level3") => options.strength = Some(Strength::Tertiary),
-            // Remaining ties are broken by bytes.
+            // The `identic` strength is treated as quaternary, because strings that are still equal
+            // are then compared by their bytes anyway.
             ("ks", "level4" | "identic") => options.strength = Some(Strength::Quaternary),
             ("ka", "shifted") => options.alternate_handling = Some(AlternateHandling::Shifted),
             ("ka", "noignore") => {

@@ -11,12 +11,13 @@ pub struct OperatorClass {
     pub name: String,
     pub input: Oid,
     pub is_default: bool,
-    /// The extension that provides it.
+    /// The extension that provides this operator class, if any.
     pub extension: Option<&'static str>,
     pub class: InvertedClass,
 }
 
-/// Access method, name, input type, whether it is the default, extension, entry class.
+/// The definition of an operator class: its access method, its name, its input type, whether it is
+/// the default for that type, its extension, and the kind of entries that it stores.
 type Row = (&'static str, &'static str, Oid, bool, Option<&'static str>, InvertedClass);
 
 const CLASSES: &[Row] = &[
@@ -101,7 +102,7 @@ impl OperatorClass {
         &ALL
     }
 
-    /// `name` may have a schema, which is ignored.
+    /// Looks up an operator class by access method and name. A schema in `name` is ignored.
     pub fn named(method: &str, name: &str) -> Option<&'static OperatorClass> {
         let name = name.rsplit('.').next().unwrap_or(name);
         ALL.iter().find(|class| class.method == method && class.name == name)

@@ -15,7 +15,8 @@ fn key_entry(key: &str) -> Vec<u8> {
     format!("K{key}").into_bytes()
 }
 
-/// A NULL value has the same entry as an empty string.
+/// The index entry of an `hstore` key and its value. A NULL value has the same entry as an empty
+/// string.
 fn pair_entry((key, value): &Pair) -> Vec<u8> {
     format!("P{key}={}", value.as_deref().unwrap_or_default()).into_bytes()
 }
@@ -39,7 +40,8 @@ pub(super) fn map_query(operator: &str, argument: &Datum) -> EntryQuery {
     }
 }
 
-/// Surrounds the labels with dots, so that a path's entry is a prefix of its descendants' entries.
+/// The index entry of an `ltree` path. Its labels are surrounded with dots, so that a path's entry
+/// is a prefix of its descendants' entries.
 pub(super) fn path_entry<'a>(labels: impl Iterator<Item = &'a str>) -> Vec<u8> {
     let mut entry = vec![b'.'];
     for label in labels {

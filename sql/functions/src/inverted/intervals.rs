@@ -14,7 +14,7 @@ use super::{CUT_ENTRY_BYTES, EntryQuery};
 const LEVEL_BITS: u32 = 4;
 /// The entry of an empty range.
 const EMPTY: u8 = 0xFF;
-/// The first byte of a scalar's entry.
+/// The tag byte that starts the index entry of a scalar value.
 const SCALAR: u8 = 1;
 
 /// Maps a value monotonically to a 64-bit position; `None` for types without such a mapping.
@@ -50,7 +50,8 @@ pub(super) fn scalar_entry(value: &Datum, type_oid: Oid) -> SqlResult<Vec<u8>> {
     Ok(entry)
 }
 
-/// Different values can share an entry, so `<` and `>` also include the bound's own entry.
+/// The index search for a comparison with the scalar whose index entry is `entry`. Different values
+/// can share an entry, so even `<` and `>` include `entry` itself.
 pub(super) fn scalar_query(operator: &str, entry: Vec<u8>) -> EntryQuery {
     match operator {
         "=" => EntryQuery::Entry(entry),
@@ -60,7 +61,8 @@ pub(super) fn scalar_query(operator: &str, entry: Vec<u8>) -> EntryQuery {
     }
 }
 
-/// The positions that a range, multirange, network or single value covers; `None` if it is empty.
+/// The closed interval of 64-bit positions that a range, multirange, network or single value maps
+/// to in the index. Returns `None` for an empty value.
 fn interval(value: &Datum) -> Option<(u64, u64)> {
     let between = |low: Option<&Datum>, high: Option<&Datum>| {
         (low.and_then(position).unwrap_or(0), high.and_then(position).unwrap_or(u64::MAX))

@@ -25,7 +25,7 @@ fn tagged(tag: u8, bytes: &[u8]) -> Vec<u8> {
     entry
 }
 
-/// Equal numbers have equal entries, whatever their scale.
+/// The index entry of a JSON number. Equal numbers, such as 1.0 and 1.00, have the same entry.
 fn number(value: &Numeric) -> SqlResult<Vec<u8>> {
     let mut entry = vec![NUMBER];
     let value = Datum::Numeric(value.clone());
@@ -50,8 +50,8 @@ pub(super) fn entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
     Ok(found)
 }
 
-/// `is_element` is true for array elements and for the root, because a scalar document counts as an
-/// array of one element.
+/// Appends the index entries of a JSON value to `found`. `is_element` is true for array elements
+/// and for the root, because a scalar document counts as an array of one element.
 fn collect(json: &Json, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
     limits::check();
     match json {
@@ -142,7 +142,8 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
     if operator == "@@" {
         return reader.predicate(&path.root, &root);
     }
-    // With `@?`, a predicate such as `$ == 1` always yields an item, so it matches every row.
+    // `@?` tests whether the path yields any item. A predicate such as `$ == 1` always yields one
+    // (true or false), so it matches every row and the index cannot narrow the search.
     match &path.root {
         Node::Path(..) | Node::Root => {
             Ok(reader.walk(&path.root, &root)?.map_or(EntryQuery::All, |(_, required)| required))
@@ -156,7 +157,7 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
 struct Place {
     /// The keys that a document must contain for the path to select anything.
     keys: Vec<String>,
-    /// The hash of the path, while it is known exactly.
+    /// The hash of the keys along the path, or `None` once the path is no longer known exactly.
     path: Option<u64>,
 }
 
@@ -188,7 +189,8 @@ impl PathReader {
                 Accessor::AnyElement | Accessor::Elements(_) => {}
                 Accessor::Filter(predicate) => required.push(self.predicate(predicate, &place)?),
                 Accessor::AnyKey | Accessor::Levels(..) => place.path = None,
-                // A method's result is computed, so it has no entries.
+                // The result of a `jsonpath` item method such as `.size()` is computed, not stored
+                // in the document, so the index has no entry for it.
                 Accessor::Method(_) | Accessor::Datetime(_) => {
                     place.path = None;
                     break;

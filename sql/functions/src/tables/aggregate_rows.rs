@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: aggregates.
+//! The `pg_proc` entries of the aggregate functions.
 
 use types::oid::*;
 

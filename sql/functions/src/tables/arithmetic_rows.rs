@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: integer and floating-point arithmetic.
+//! The `pg_proc` entries of the functions for integer and floating-point arithmetic.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: arrays.
+//! The `pg_proc` entries of the array functions.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: byte strings and hashes.
+//! The `pg_proc` entries of the functions on byte strings, and of the hash functions.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: bit strings.
+//! The `pg_proc` entries of the functions on bit strings.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: comparisons.
+//! The `pg_proc` entries of the comparison functions.
 
 use types::oid::*;
 

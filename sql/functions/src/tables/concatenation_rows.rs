@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: concatenation and format.
+//! The `pg_proc` entries of the concatenation functions and of `format`.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: dates and times.
+//! The `pg_proc` entries of the date and time functions.
 
 use types::oid::*;
 

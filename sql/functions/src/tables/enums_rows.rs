@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: enums.
+//! The `pg_proc` entries of the functions on enums.
 
 use types::oid::*;
 

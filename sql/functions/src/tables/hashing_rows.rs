@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: hashes, Unicode and input validation.
+//! The `pg_proc` entries of functions for hashing, Unicode and input validation.
 
 use types::oid::*;
 

@@ -29,7 +29,8 @@ pub(super) static ROWS: &[FunctionRow] = &[
     FunctionRow { kind: FunctionKind::Aggregate, ..row(6288, "jsonb_object_agg_strict", &[ANY, ANY], JSONB, LAX, I, Aggregate(&standard_aggregates::JSONB_OBJECT_AGG_STRICT)) },
     FunctionRow { kind: FunctionKind::Aggregate, ..row(6289, "jsonb_object_agg_unique", &[ANY, ANY], JSONB, LAX, I, Aggregate(&standard_aggregates::JSONB_OBJECT_AGG_UNIQUE)) },
     FunctionRow { kind: FunctionKind::Aggregate, ..row(6290, "jsonb_object_agg_unique_strict", &[ANY, ANY], JSONB, LAX, I, Aggregate(&standard_aggregates::JSONB_OBJECT_AGG_UNIQUE_STRICT)) },
-    // Specific to Quorate: PostgreSQL implements these as expressions, without `pg_proc` rows.
+    // These functions exist only in Quorate: PostgreSQL implements the SQL/JSON constructors as
+    // expressions, without `pg_proc` rows.
     FunctionRow { variadic: ANY, ..row(9501, "json_object_constructor", &[BOOL, BOOL, ANY], JSON, LAX, S, TypedScalar(standard::object)) },
     FunctionRow { variadic: ANY, ..row(9502, "json_array_constructor", &[BOOL, ANY], JSON, LAX, S, TypedScalar(standard::array)) },
     row(9503, "json_object_constructor", &[BOOL, BOOL], JSON, LAX, S, TypedScalar(standard::object)),

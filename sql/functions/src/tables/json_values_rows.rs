@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: JSON.
+//! The `pg_proc` entries of the JSON functions.
 
 use types::oid::*;
 

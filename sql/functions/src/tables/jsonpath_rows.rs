@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: `jsonpath`.
+//! The `pg_proc` entries of the `jsonpath` functions.
 
 use types::oid::*;
 

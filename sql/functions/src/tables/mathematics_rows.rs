@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: mathematics.
+//! The `pg_proc` entries of the mathematical functions.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: money.
+//! The `pg_proc` entries of the functions on `money`.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: network addresses.
+//! The `pg_proc` entries of the functions on network addresses.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: LIKE.
+//! The `pg_proc` entries of the functions for LIKE patterns.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: ranges and multiranges.
+//! The `pg_proc` entries of the functions on ranges and multiranges.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: regular expressions.
+//! The `pg_proc` entries of the regular expression functions.
 
 use types::oid::*;
 

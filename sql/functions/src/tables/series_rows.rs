@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: series.
+//! The `pg_proc` entries of the functions that generate series.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: strings.
+//! The `pg_proc` entries of the string functions.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: session and system.
+//! The `pg_proc` entries of the session and system information functions.
 
 use types::oid::*;
 

@@ -1,5 +1,5 @@
-//! Tests that the tables are consistent, and that no function or cast panics on edge-case
-//! arguments.
+//! Tests that the tables of built-in functions, operators and casts are consistent, and that no
+//! function or cast panics on edge-case arguments.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn builtin_oids_and_casts_are_unique() {
 }
 
 #[test]
-fn functions_are_declared_consistently() {
+fn builtin_functions_are_declared_consistently() {
     for row in all_functions() {
         assert!(row.defaults.len() <= row.arguments.len(), "{}", row.name);
         let names = row.argument_names.len();

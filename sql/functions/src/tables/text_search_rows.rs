@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: full text search.
+//! The `pg_proc` entries of the full text search functions.
 
 use types::oid::*;
 

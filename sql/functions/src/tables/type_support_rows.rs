@@ -1,4 +1,5 @@
-//! Input, output and transition functions, snapshots, and comparison of record images.
+//! The `pg_proc` entries of type input and output functions, aggregate transition functions,
+//! snapshot functions, and the binary comparison of records.
 
 use types::oid::*;
 

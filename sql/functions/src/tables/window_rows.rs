@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: window functions.
+//! The `pg_proc` entries of the window functions.
 
 use types::oid::*;
 

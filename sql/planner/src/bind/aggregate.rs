@@ -45,7 +45,8 @@ pub(super) fn bind_aggregate_call(
             location,
         ));
     }
-    // The FROM clause is already bound, so `self_reference` is final.
+    // `self_reference` tells whether this query reads the recursive WITH query that contains it.
+    // The FROM clause is already bound, so the flag is final.
     if level.self_reference {
         return Err(error(
             sqlstate::INVALID_RECURSION,
@@ -387,7 +388,8 @@ fn order_distinct_input(
             ));
         }
     }
-    // PostgreSQL sorts to remove duplicates, so order-sensitive aggregates see sorted input.
+    // Sort the input of a DISTINCT aggregate whose result may depend on the input order. PostgreSQL
+    // sorts to remove duplicates, so such an aggregate sees sorted input there.
     if aggregate.function.aggregate.is_some() || is_order_sensitive(call.name.name()) {
         for argument in &aggregate.arguments {
             if !aggregate.order_by.iter().any(|key| walk::same(&key.expression, argument)) {

@@ -1,4 +1,4 @@
-//! The SET clause of UPDATE, ON CONFLICT and MERGE.
+//! Binds the SET clause of UPDATE, ON CONFLICT and MERGE.
 
 use std::sync::Arc;
 

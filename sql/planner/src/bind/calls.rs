@@ -1,4 +1,5 @@
-//! Function calls: overload resolution, argument coercion, and dispatch by the kind of function.
+//! Binds function calls: overload resolution, argument coercion, and dispatch by the kind of
+//! function.
 
 use catalog::bound::Owner;
 use functions::polymorphism::bind;
@@ -237,7 +238,8 @@ pub(super) fn bind_call_arguments(
     Ok((arguments, names))
 }
 
-/// Resolves a call from the statement, whose arguments are bound, and coerces them.
+/// Resolves the function of a call that is written in the statement, and coerces the already bound
+/// arguments to its parameter types.
 pub(super) fn resolve_written_call(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,
@@ -318,7 +320,8 @@ fn resolve_call(
             let message = "VARIADIC argument must be an array";
             return Err(error(sqlstate::DATATYPE_MISMATCH, message, place));
         }
-        // An extra argument type tells the function to expand its last argument, an array.
+        // For `f(VARIADIC array)`, append `anyarray` to the argument types. This marker tells the
+        // function to treat the elements of its last argument as separate arguments.
         coerced.argument_types.push(oid::ANYARRAY);
     }
     Ok(CallOrCast::Call(coerced))
@@ -391,7 +394,8 @@ fn finish_call(
     }
 }
 
-/// Binds a set-returning call in the select list as a column of the level's ProjectSet node.
+/// Binds a set-returning call in the select list, as a column of the ProjectSet node of the current
+/// query.
 fn bind_set_returning_call(
     binder: &mut Binder<'_>,
     mut coerced: CoercedCall,

@@ -140,8 +140,8 @@ fn parse_literal(
     let Datum::Text(text) = value else {
         return Ok(Expr::Constant { value: Datum::Null, ty: target });
     };
-    // The length limit of a string type is applied by a cast, so that an assignment fails and
-    // an explicit cast truncates.
+    // Parse a string or bit string without its length limit. A cast applies the limit afterwards,
+    // so that a value that is too long fails in an assignment and is truncated by an explicit cast.
     let string = matches!(target.oid, oid::VARCHAR | oid::BPCHAR | oid::BIT | oid::VARBIT);
     let modifier = if string { -1 } else { target.modifier };
     let evaluation = binder.catalog.evaluation();

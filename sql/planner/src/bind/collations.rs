@@ -362,7 +362,8 @@ pub(super) fn greatest_or_least(
     Ok(string_of(key, ty, location))
 }
 
-/// The type of the string that a sort key argument was computed from.
+/// If the single argument is a collation sort key, returns `text` with the collation of the string
+/// that the key was computed from. Otherwise returns plain `text`.
 pub fn type_behind_key(arguments: &[Expr]) -> SqlType {
     match arguments {
         [Expr::Call(call)] if std::ptr::eq(&*call.function, &collations::KEY) => {
@@ -463,7 +464,8 @@ fn needs_collation(operator: &str) -> Option<&'static str> {
     })
 }
 
-/// PostgreSQL raises this error at run time, so it has no text location.
+/// The error for an operation whose collation cannot be determined. It has no text location,
+/// because PostgreSQL raises it at run time.
 fn undetermined(what: &str) -> SqlError {
     SqlError::new(
         sqlstate::INDETERMINATE_COLLATION,

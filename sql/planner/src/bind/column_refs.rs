@@ -181,7 +181,7 @@ fn resolve_qualified(
     if let Some(expr) = resolve_system_column(binder, level, column, Some(item), location)? {
         return Ok(expr);
     }
-    // `t.f` also means `f(t)`.
+    // As in PostgreSQL, if `t` has no column `f`, then `t.f` may be the function call `f(t)`.
     let row_type = binder.scopes.levels()[level].items[item].row_type;
     if binder.catalog.routines(None, column).iter().any(|routine| {
         routine.kind == functions::FunctionKind::Scalar && *routine.arguments == [row_type]
@@ -398,7 +398,8 @@ pub(super) fn reference_at_level(
     binder.scopes.pass_inward(found, expr, &mut binder.columns)
 }
 
-/// Requires SELECT on the column of a view or table that `expr` stands for at this level.
+/// Records that the statement needs the SELECT privilege on the table or view column that `expr`
+/// refers to at query level `level`.
 pub(super) fn require_column_read(binder: &mut Binder<'_>, level: usize, expr: &Expr) {
     if binder.origin == TextOrigin::TableExpression {
         return;

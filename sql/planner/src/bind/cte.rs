@@ -1,4 +1,4 @@
-//! WITH: plain, recursive and data-modifying queries.
+//! Binds WITH clauses: plain, recursive and data-modifying queries.
 
 use std::rc::Rc;
 
@@ -19,11 +19,14 @@ use crate::logical::{Bound, BoundCte, Columns, Logical, Output};
 /// The meaning of a WITH name at the current point of binding.
 #[derive(Clone)]
 pub enum CteKind {
-    /// Bound once. The optimizer decides whether to inline it, when all references are known.
+    /// A WITH query that is bound once for all its references. The optimizer decides whether to
+    /// inline it, when all references are known.
     Shared { id: usize, columns: Vec<(String, SqlType)>, returns: bool },
-    /// Correlated with an outer query, or NOT MATERIALIZED: bound again at each reference.
+    /// A WITH query that is bound again at each reference, because it refers to an outer query or
+    /// is declared NOT MATERIALIZED.
     Inline { table: Rc<ast::CommonTable>, recursive: bool, levels: usize, visible: usize },
-    /// Correlated with an outer query and volatile.
+    /// A volatile WITH query that refers to an outer query. Its rows are collected in an array, so
+    /// that all references see the same rows.
     Buffered(Box<super::cte_buffers::CteBuffer>),
     /// The working table: the query's own name inside its recursive term.
     Working {
@@ -33,15 +36,18 @@ pub enum CteKind {
         hidden: Vec<(String, SqlType)>,
         term: RecursiveTerm,
     },
-    /// A member of WITH RECURSIVE that is not bound yet, and will be on first use. `visible` is the
-    /// number of WITH queries in its scope, which includes all members of its own clause.
+    /// A query of a WITH RECURSIVE clause that is not bound yet; it is bound when it is first
+    /// referenced. `visible` is the number of WITH queries that it may refer to, including all
+    /// queries of its own clause.
     Pending { table: Rc<ast::CommonTable>, levels: usize, visible: usize },
-    /// A member of WITH RECURSIVE that is being bound. A reference to it is mutual recursion.
+    /// A query of a WITH RECURSIVE clause whose binding has begun but not finished. A reference to
+    /// it is mutual recursion.
     InProgress { location: u32 },
-    /// The query's own name, in a part of the query where a self-reference is illegal.
+    /// The name of a recursive WITH query, seen from a part of that query where a self-reference is
+    /// illegal. `place` describes that part in the error.
     Forbidden { place: &'static str },
-    /// The query's own name, in a recursive query that is not a UNION. `location` is that of the
-    /// WITH query.
+    /// The name of a recursive WITH query that lacks the required UNION form, seen from inside that
+    /// query. `location` is the text location of the WITH query.
     Malformed { location: u32 },
 }
 

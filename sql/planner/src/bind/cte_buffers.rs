@@ -19,9 +19,11 @@ const UNNEST: types::Oid = 2_331;
 
 #[derive(Clone)]
 pub struct CteBuffer {
-    /// The column that holds the array, and its value.
+    /// The plan column that holds the WITH query's rows as an array, and the expression that
+    /// computes the array.
     array: (ColumnId, Expr),
-    /// The query level at which the array column is available.
+    /// The query level at which the column that holds the WITH query's rows as an array is
+    /// available.
     level: usize,
     columns: Vec<(String, SqlType)>,
 }
@@ -69,7 +71,8 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
     Ok(BoundQuery { input: input.projected(items), outputs })
 }
 
-/// Makes `query` first fill the buffers of the WITH queries at positions `first` and later.
+/// Makes `query` first collect into arrays the rows of the volatile, correlated WITH queries at
+/// positions `first` and later of `ctes`.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
     // The barriers keep the optimizer from merging this join with other joins, where the array
     // could be computed more than once.

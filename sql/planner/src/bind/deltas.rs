@@ -14,11 +14,13 @@ use crate::logical::{BoundUpdate, ColumnId, Logical};
 use crate::plan::Target;
 use crate::walk;
 
-/// `bigint` plus or minus any integer, and any integer plus `bigint`.
+/// The functions that may update a delta counter. `SUMS` add a `bigint` and any integer, in either
+/// order; `DIFFERENCES` subtract any integer from a `bigint`.
 const SUMS: [&str; 5] = ["int8pl", "int84pl", "int82pl", "int48pl", "int28pl"];
 const DIFFERENCES: [&str; 3] = ["int8mi", "int84mi", "int82mi"];
 
-/// Positions of the counters that the update changes by deltas. Empty for an ordinary update.
+/// The positions of the `merge = delta` columns that the update only increments or decrements. The
+/// result is empty if the update cannot commit as a delta.
 pub fn delta_columns(update: &mut BoundUpdate) -> Vec<usize> {
     let relation = &update.target.relation;
     let counters: BTreeSet<usize> = relation
@@ -77,7 +79,9 @@ fn delta_of(value: &Expr, column: ColumnId) -> Option<&Expr> {
     }
 }
 
-/// Whether the table has no triggers, and no index, constraint or generated column uses a counter.
+/// Whether nothing in the table's definition depends on the `counters`, the positions of delta
+/// columns: the table has no triggers, and no index, constraint or generated column uses one of
+/// them.
 fn ignores_counters(target: &Target, counters: &BTreeSet<usize>) -> bool {
     let relation: &Relation = &target.relation;
     let uses_counter = |expr: &Expr| !walk::all_columns(expr, &|id| !counters.contains(&id));

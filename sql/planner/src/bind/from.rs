@@ -1,4 +1,4 @@
-//! The FROM clause: tables, views and subqueries.
+//! Binds the FROM clause: tables, views and subqueries.
 
 use std::sync::Arc;
 
@@ -244,8 +244,8 @@ pub(super) fn query_as_source(
     let mut seen = std::collections::BTreeSet::new();
     for output in &query.outputs {
         let mut expr = plan_columns.column(output.id);
-        // A repeated output needs its own id, because a grouping set may make only one copy
-        // NULL.
+        // If the subquery outputs the same column twice, the second copy needs its own id, because
+        // a grouping set may make one copy NULL and not the other.
         if !seen.insert(output.id) {
             let copy = plan_columns.add(&output.name, crate::walk::type_of(&expr));
             copies.push((copy, std::mem::replace(&mut expr, plan_columns.column(copy))));
@@ -390,7 +390,8 @@ pub(super) fn rename(
     Ok(())
 }
 
-/// Tables of different schemas may share a name if neither has an alias.
+/// Whether the names of two FROM items conflict. Tables of different schemas may share a name if
+/// neither has an alias.
 fn names_conflict(one: &Item, other: &Item) -> bool {
     one.name == other.name
         && (one.schema == other.schema || one.schema.is_none() || other.schema.is_none())

@@ -1,4 +1,4 @@
-//! GROUP BY: keys, grouping sets, and the check for ungrouped columns.
+//! Binds GROUP BY: keys, grouping sets, and the check for ungrouped columns.
 
 use limits::Checked;
 use syntax::ast;
@@ -158,8 +158,8 @@ fn bind_group_keys(
     check_group_key(binder.catalog, &mut binder.scopes, &bound, location)?;
     let equal = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound));
     let mut known = equal;
-    // Two output columns with the same expression are separate keys, because a grouping set may
-    // make only one NULL.
+    // Two output columns with the same expression stay separate grouping keys, because a grouping
+    // set may make one of them NULL and not the other.
     if let Some((named, target)) = groups.named.as_mut().zip(target) {
         let own = named.iter().find(|one| one.0 == target).map(|one| one.1);
         known = own.or(equal.filter(|key| named.iter().all(|one| one.1 != *key)));

@@ -1,4 +1,4 @@
-//! INSERT with ON CONFLICT and RETURNING.
+//! Binds INSERT, with ON CONFLICT and RETURNING.
 
 use std::sync::Arc;
 
@@ -106,7 +106,8 @@ fn bind_insert_clauses(
     })
 }
 
-/// The scope item for a row of the target. If the target is a view, it has the view's columns.
+/// Creates the scope entry through which names refer to a row of the table that the statement
+/// writes. If the statement writes through a view, the entry has the view's columns.
 pub(super) fn target_item(
     binder: &mut Binder<'_>,
     named: &Arc<Relation>,

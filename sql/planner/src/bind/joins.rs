@@ -1,4 +1,4 @@
-//! Joins in FROM, with their ON, USING and NATURAL conditions.
+//! Binds joins in FROM, with their ON, USING and NATURAL conditions.
 
 use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
@@ -183,8 +183,8 @@ fn merged_column(
     })
 }
 
-/// Adds presence markers, so that a whole-row reference can distinguish a row of NULLs from a
-/// row that the outer join did not match.
+/// Adds marker columns to the nullable side of an outer join. A marker is NULL if the join found no
+/// match, which lets a whole-row reference tell that case from a row whose columns are all NULL.
 fn mark_nullable(binder: &mut Binder<'_>, side: &mut Source) {
     let mut markers = Vec::new();
     for item in side.items.iter_mut().filter(|item| !item.may_be_missing) {
@@ -202,7 +202,8 @@ fn mark_nullable(binder: &mut Binder<'_>, side: &mut Source) {
     side.input = std::mem::replace(&mut side.input, Logical::one_row()).projected(markers);
 }
 
-/// Replaces the inputs of USING columns by the `merged` ones, and applies the join's aliases.
+/// Replaces each pair of USING columns of the two join inputs with the single column in `merged`,
+/// and applies the join's aliases.
 fn apply_join_names(
     scopes: &mut Scopes,
     row_locks: &RowLocks,

@@ -281,7 +281,8 @@ fn bind_json_aggregate(
             cast(ast::Expr::Function(Box::new(text)), "json")
         }
         (text, true, None) => cast(text, "json"),
-        // The aggregate is polymorphic, so an untyped literal needs a type.
+        // The JSON aggregate is polymorphic and cannot take an untyped literal. Wrapping the
+        // literal in COALESCE gives it a type.
         (literal @ ast::Expr::Literal(_), ..) => {
             ast::Expr::Coalesce { arguments: vec![literal], location: 0 }
         }

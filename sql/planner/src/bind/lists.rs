@@ -1,4 +1,4 @@
-//! `x IN (a, b, …)`. A long list is bound without recursion.
+//! Binds `x IN (a, b, …)`. A long list is bound without recursion.
 
 use functions::type_catalog::array_type;
 use functions::{CastContext, common_type, find_cast};
@@ -115,7 +115,8 @@ fn build_in_list(
     let wanted = type_of(&sample).oid;
     let own = type_of(&operand).oid;
     if own != wanted && converts_implicitly(binder.catalog, own, wanted) {
-        // `InList` needs one type on both sides, so resolve a cross-type equality again.
+        // `InList` needs the same type on both sides, but `=` resolved to a cross-type operator.
+        // Convert the operand to the items' type and resolve `=` again.
         let operand = coerce(binder, operand, wanted, list.location)?;
         return build_in_list_as(binder, operand, items, wanted, list);
     }

@@ -1,4 +1,4 @@
-//! The MERGE statement.
+//! Binds the MERGE statement.
 
 use std::sync::Arc;
 
@@ -45,7 +45,8 @@ fn bind_merge_clauses(binder: &mut Binder<'_>, merge: &ast::Merge) -> SqlResult<
     }
     let relation = lookup_writable(binder, &merge.target.name)?;
     binder.privileges.require(&relation, Access::Select);
-    // Source first: the target's columns must not be visible to a LATERAL source.
+    // Bind the source before the target, because the target's columns must not be visible to a
+    // LATERAL source.
     let mut source = bind_from_list(binder, std::slice::from_ref(&merge.source))?;
     let alias =
         merge.alias.as_ref().map(|name| ast::Alias { name: name.clone(), columns: Vec::new() });

@@ -72,7 +72,8 @@ pub use state::{MAXIMUM_HEIGHT, Variable};
 use crate::logical::{Bound, Columns};
 use crate::{CatalogView, PlanOptions};
 
-/// The most stack that one level of nesting needs. With less left, the stack grows by a segment.
+/// The most stack that one level of nesting needs. If less is left, the stack is extended by
+/// `STACK_SEGMENT_BYTES`.
 const STACK_RESERVE_BYTES: usize = 128 << 10;
 const STACK_SEGMENT_BYTES: usize = 1 << 20;
 
@@ -121,7 +122,8 @@ pub(crate) struct Binder<'a> {
     policies: PolicyExpansion,
     written_row: WrittenRow,
     row_locks: RowLocks,
-    /// Present while a definition is bound for storage.
+    /// How each node was resolved. Set only while a definition, such as a view, is bound to be
+    /// stored in the catalog.
     notes: Option<Box<stored::Notes>>,
 }
 

@@ -1,4 +1,4 @@
-//! INSERT … ON CONFLICT: the arbiter indexes and the action.
+//! Binds INSERT … ON CONFLICT: the arbiter indexes and the action.
 
 use std::sync::Arc;
 

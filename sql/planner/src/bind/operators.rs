@@ -1,5 +1,5 @@
-//! Operators, and the constructs defined by operators: LIKE, BETWEEN, IS DISTINCT FROM, ANY, ALL
-//! and row comparisons.
+//! Binds operators, and the constructs defined by operators: LIKE, BETWEEN, IS DISTINCT FROM, ANY,
+//! ALL and row comparisons.
 
 use functions::resolve::operator_signature;
 use functions::{
@@ -291,8 +291,8 @@ fn compare_rows(
             (RowOperator::Equal, compared) => equalities.push(compared),
             (RowOperator::NotEqual, compared) => equalities.push(compared),
             (_, Expr::Call(call)) => {
-                // The lexicographic comparison needs both coerced operands to have the same
-                // type.
+                // Coerce the two fields to a common type, because the lexicographic row comparison
+                // needs the same type on both sides.
                 let Call { mut arguments, .. } = *call;
                 let (Some(right), Some(left)) = (arguments.pop(), arguments.pop()) else {
                     continue;
@@ -533,7 +533,8 @@ pub(super) fn apply_any_all(
             (left, explicit_cast(binder, array, SqlType::new(wanted), location)?)
         };
     check_list_collation(binder.catalog, name, &[&left, &array], location)?;
-    // As a subquery, `ctid = ANY (ARRAY(…))` can become a join.
+    // Rewrite `ctid = ANY (ARRAY(SELECT …))` as `ctid = ANY (SELECT …)`, which the optimizer can
+    // turn into a join.
     if resolved.left == oid::TID
         && !all
         && let Expr::SubPlan(plan) = &array

@@ -23,7 +23,7 @@ pub struct Postponed {
 }
 
 impl Postponed {
-    /// Whether it has set-returning calls, which change the number of rows.
+    /// Whether any set-returning call is postponed. Such calls change the number of rows.
     pub fn has_sets(&self) -> bool {
         !self.sets.is_empty()
     }
@@ -60,8 +60,8 @@ pub(super) fn output_columns(
     let mut items = Vec::new();
     let mut outputs = Vec::with_capacity(targets.len());
     for Target { name, expr, .. } in targets {
-        // A column of an outer query is copied to a new column, because an outer join may make
-        // the copy NULL.
+        // Reuse an existing plan column only if this query produces it. A column of an outer query
+        // is copied to a new column, because an outer join may make the copy NULL.
         let id = if let Expr::Column { index, ty } = &expr
             && (input.makes(*index)
                 || binder.scopes.current().sets.iter().any(|set| set.0 == *index))

@@ -1,4 +1,4 @@
-//! Assignments to a field, element or slice of a column.
+//! Binds assignments to a field, element or slice of a column.
 
 use syntax::ast;
 use types::{SqlResult, SqlType, oid, sqlstate};
@@ -100,7 +100,8 @@ fn assign_to_part(
     assign_to_array_part(binder, base, ty, steps, value, column, location)
 }
 
-/// Binds an assignment to an element or slice of an array. Further steps apply to that element.
+/// Binds an assignment to an element or slice of an array. Any `steps` after the subscripts, such
+/// as `.field`, select a part of that element.
 fn assign_to_array_part(
     binder: &mut Binder<'_>,
     base: Expr,

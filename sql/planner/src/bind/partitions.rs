@@ -24,8 +24,9 @@ use crate::{CatalogView, walk};
 /// Limits the depth of subpartitioning, so that a corrupt catalog cannot cause an endless loop.
 const DEPTH_MAX: usize = 32;
 
-/// The flattened partition hierarchy. For each leaf, `paths` holds its path as (level, member)
-/// pairs.
+/// A partition tree, flattened. `levels` holds the partitioned tables and `leaves` the leaf
+/// partitions. `paths` holds each leaf's path from the root, as pairs of an index into `levels` and
+/// a position among that table's partitions.
 #[derive(Default)]
 struct Hierarchy {
     levels: Vec<Level>,
@@ -183,8 +184,9 @@ fn scan_partition(
             columns.push(id);
             continue;
         }
-        // A temporary child table can differ from its parent, because an ALTER TABLE of the parent
-        // in another session does not change it.
+        // Find the parent's column in the child, and fail if it is missing or has another type.
+        // That can happen for a temporary child table, because an ALTER TABLE of the parent in
+        // another session does not change it.
         let own = leaf.column(&column.name).filter(|own| own.type_oid == column.type_oid);
         let own = own.ok_or_else(|| {
             let message = format!(

@@ -1,4 +1,4 @@
-//! Carries the fields of anonymous records through function calls.
+//! Propagates the field names and types of anonymous records through function calls.
 
 use functions::ResolvedFunction;
 use functions::record_shapes::{identifier, names, row_type, typed_row};
@@ -26,7 +26,8 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         resolved.result.modifier = common_shape(arguments);
     }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
-        // `array_agg` stores the shape as the array's element type.
+        // These functions need the record's field names, so pass the OID that identifies its shape
+        // instead of plain `record`. `array_agg` stores that OID as the array's element type.
         if *ty == oid::RECORD
             && (function.name.contains("json")
                 || matches!(&*function.name, "array_agg" | "hstore" | "populate_record"))
@@ -40,7 +41,8 @@ pub fn is_anonymous(ty: Oid) -> bool {
     matches!(ty, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The shape (a type modifier) shared by all records and record arrays among the values, or −1.
+/// The number of the record shape (field names and types) that all records and record arrays among
+/// the values share, or −1 if there is none. The number is used as a type modifier.
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
     let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
@@ -56,7 +58,8 @@ pub fn common_shape(values: &[Expr]) -> i32 {
     common.unwrap_or(-1)
 }
 
-/// The shape with the same field names and unknown field types.
+/// Returns the number of the record shape that has the same field names as `shape`, but no field
+/// types.
 pub fn names_only(shape: i32) -> i32 {
     names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
         .map_or(-1, |names| row_type(names).modifier)

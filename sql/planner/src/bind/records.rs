@@ -18,7 +18,7 @@ use crate::walk::type_of;
 
 /// A value for a column of INSERT or UPDATE.
 pub struct ColumnValue {
-    /// `None` is DEFAULT.
+    /// The value to assign. `None` stands for DEFAULT.
     pub value: Option<Expr>,
     pub location: u32,
 }

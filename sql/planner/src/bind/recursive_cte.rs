@@ -17,8 +17,9 @@ use crate::expression::Expr;
 use crate::logical::{Bound, ColumnId, Columns, Logical, Recursive};
 use crate::walk::type_of;
 
-/// The context at the start of a recursive term. A self-reference is legal only if no subquery,
-/// outer join, INTERSECT ALL or EXCEPT was entered since.
+/// The binder's nesting state at the start of the recursive term of a WITH query. A self-reference
+/// is legal only if the binder has entered no subquery, outer join, INTERSECT ALL or EXCEPT since
+/// then.
 #[derive(Clone, Copy)]
 pub struct RecursiveTerm {
     levels: usize,
@@ -121,7 +122,8 @@ fn working_columns(
         .map(|output| (output.name.clone(), plan_columns.facts[output.id].ty))
         .collect();
     apply_column_list(&mut columns, table)?;
-    // Later iterations may put records with other field types into these columns.
+    // Keep only the field names of anonymous record columns, because later iterations may put
+    // records with other field types into them.
     for (_, ty) in &mut columns {
         if super::record_names::is_anonymous(ty.oid) {
             ty.modifier = super::record_names::names_only(ty.modifier);
@@ -149,7 +151,8 @@ fn coerce_recursive_term(
     for (position, (name, ty)) in columns.iter().enumerate() {
         let column = binder.columns.column(ids[position]);
         let source = type_of(&column);
-        // If the terms' type modifiers differ, the union's column has none.
+        // Coerce to the type without its modifier, because the column of a UNION has no modifier if
+        // those of its two terms differ.
         let target = SqlType::new(ty.oid);
         let context = functions::CastContext::Implicit;
         let cast = try_coerce(binder, column, target, context, operation.location)?;
@@ -274,7 +277,8 @@ pub(super) fn check_recursive_use(
     ))
 }
 
-/// Builds the scan for a self-reference. The `hidden` columns are in scope, but not part of `*`.
+/// Builds the scan of the working table, for a recursive query's reference to itself. The `hidden`
+/// columns are in scope, but not part of `*`.
 pub(super) fn scan_working_table(
     plan_columns: &mut Columns,
     scopes: &mut Scopes,

@@ -23,7 +23,7 @@ use crate::plan::Access;
 pub struct RowLock {
     strength: LockStrength,
     wait: LockWait,
-    /// The lock was inherited through a view.
+    /// The lock comes from a locking clause of an outer query that reads this item through a view.
     in_view: bool,
 }
 
@@ -31,7 +31,8 @@ pub struct RowLock {
 #[derive(Default)]
 pub struct RowLocks {
     clauses: Vec<ast::LockingClause>,
-    /// Set if this query is a locked FROM item of another.
+    /// The lock that an outer query's locking clause, such as FOR UPDATE, puts on this query as one
+    /// of its FROM items.
     inherited: Option<RowLock>,
     /// The outer joins and set operations that enclose this query.
     enclosing: Enclosing,
@@ -64,8 +65,9 @@ impl RowLocks {
         Ok(Some(lock))
     }
 
-    /// Fails if the query is locked. `what` is a construct whose output rows are not table rows,
-    /// such as GROUP BY.
+    /// Fails if a locking clause such as FOR UPDATE applies to the query. `what` names the
+    /// construct that prevents locking because its output rows are not table rows, such as GROUP
+    /// BY.
     pub fn forbid(&self, what: &str) -> SqlResult<()> {
         let own = self.clauses.first().map(|clause| clause.strength);
         match own.or(self.inherited.map(|lock| lock.strength)) {
@@ -76,7 +78,8 @@ impl RowLocks {
         }
     }
 
-    /// A set operation cannot be locked. In a view PostgreSQL accepts it and locks nothing.
+    /// Fails if a locking clause applies to this set operation. The exception is a lock inherited
+    /// through a view, which PostgreSQL accepts without locking anything.
     pub fn check_set_operation(&self) -> SqlResult<()> {
         if self.clauses.is_empty() && self.inherited.is_some_and(|lock| lock.in_view) {
             return Ok(());
@@ -90,7 +93,8 @@ impl RowLocks {
         Err(unsupported(format!("{} cannot be applied to VALUES", keywords(clause.strength)), 0))
     }
 
-    /// Fails if OF names this FROM item, which is `what` and cannot be locked.
+    /// Fails if a locking clause such as `FOR UPDATE OF item` names this FROM item, which cannot be
+    /// locked. `what` describes the kind of item in the error message.
     pub fn check_not_named(&self, item: &str, what: &str) -> SqlResult<()> {
         match self.named().find(|(_, name)| name.name() == item) {
             Some((keywords, name)) => {
@@ -100,7 +104,8 @@ impl RowLocks {
         }
     }
 
-    /// Fails if OF names something that is not in FROM.
+    /// Fails if the OF list of a locking clause, as in `FOR UPDATE OF t`, names something that is
+    /// not in FROM.
     pub fn check_names(&self) -> SqlResult<()> {
         for (keywords, name) in self.named() {
             if name.schema().is_some() {
@@ -133,8 +138,8 @@ impl RowLocks {
         Logical::Lock { input: Box::new(input), tables: std::mem::take(&mut self.tables) }
     }
 
-    /// The state for a parenthesized query that is this query's whole body, and so inherits its
-    /// locking clauses.
+    /// The row-locking state for a parenthesized query that is the whole body of this query. The
+    /// inner query inherits this query's locking clauses.
     pub fn for_parenthesized(&self, inner: &ast::Query) -> RowLocks {
         RowLocks::new([&self.clauses[..], &inner.locking].concat(), self.inherited)
     }
@@ -144,8 +149,8 @@ impl RowLocks {
     }
 }
 
-/// Binds a query with its own locking state. Tables that it marks but does not lock pass to the
-/// outer query.
+/// Runs `bind` with `locks` as the row-locking state of the query. Tables that the query marks for
+/// locking but does not lock itself are passed to the outer query.
 pub(super) fn with_row_locks<T>(
     binder: &mut Binder<'_>,
     locks: RowLocks,
@@ -196,7 +201,8 @@ pub(super) fn mark_locked(
     apply_target_policies(binder, input, (relation, first), false, Some(PolicyCommand::Update))
 }
 
-/// The stronger lock. NOWAIT takes precedence over SKIP LOCKED, and that over waiting.
+/// Combines two row locks on one FROM item. The stronger lock mode wins. For the wait policy,
+/// NOWAIT overrides SKIP LOCKED, which overrides waiting.
 fn combine(one: RowLock, other: RowLock) -> RowLock {
     let stronger = if other.strength as u8 > one.strength as u8 { other } else { one };
     let wait = if other.wait as u8 > one.wait as u8 { other.wait } else { one.wait };

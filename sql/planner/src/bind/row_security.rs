@@ -26,9 +26,10 @@ use crate::walk;
 /// Selects one of a policy's two conditions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PolicyClause {
-    /// USING.
+    /// The USING condition, which existing rows must satisfy to be visible.
     Visible,
-    /// WITH CHECK, or USING if there is none.
+    /// The condition that written rows must satisfy: WITH CHECK, or USING if the policy has no WITH
+    /// CHECK.
     Written,
 }
 
@@ -89,7 +90,8 @@ pub(super) fn apply_target_policies(
     let mut terms = Vec::new();
     for command in reads.then_some(PolicyCommand::Select).into_iter().chain(command) {
         for term in using_terms(binder, relation, first, &policies, command)? {
-            // A FOR ALL policy would otherwise be evaluated twice.
+            // Skip duplicate conditions. A FOR ALL policy applies to both SELECT and the command,
+            // and would otherwise be evaluated twice.
             if !terms.iter().any(|known| walk::same(known, &term)) {
                 terms.push(term);
             }
@@ -176,7 +178,8 @@ fn bind_policy_condition(
     });
     binder.policies.leave();
     bound.map_err(|mut failure| {
-        // The location refers to the policy's text, not to the statement.
+        // Drop the error's location: it is an offset in the policy's definition, not in the
+        // client's statement.
         failure.fields_mut().location = None;
         failure
     })
@@ -246,7 +249,8 @@ pub(super) fn replace_system_columns(condition: &mut Expr, relation: &Relation, 
     });
 }
 
-/// Filters `input` by the terms, ensuring that no leaky condition is evaluated before them.
+/// Filters `input` by the row-level security conditions `terms`, and ensures that no condition that
+/// could leak row contents is evaluated before them.
 fn guarded(input: Logical, terms: Vec<Expr>) -> Logical {
     if terms.is_empty() {
         return input;
@@ -270,8 +274,8 @@ fn guarded(input: Logical, terms: Vec<Expr>) -> Logical {
 fn guard_within(node: &mut Logical, first: ColumnId, terms: &mut Option<Vec<Expr>>) {
     let is_wanted = match node {
         Logical::Table(table) => table.first == first,
-        // A partitioned table is guarded as a whole, by the policies of the table that the
-        // statement names.
+        // The scan of a partitioned table is a union of its partitions. The row-level security
+        // conditions of the table that the statement names apply to that whole union.
         Logical::SetOperation(operation) => {
             operation.partitions.is_some() && operation.columns.first() == Some(&first)
         }

@@ -43,7 +43,7 @@ pub enum Clause {
     Policy,
     /// An argument of EXECUTE.
     Execute,
-    /// A stored expression of another kind.
+    /// Any other kind of expression that is stored in the catalog.
     Other,
 }
 
@@ -167,7 +167,8 @@ impl Item {
 
 /// How a query level accesses the columns of outer levels.
 pub enum Boundary {
-    /// A derived table: columns of the query around it are used directly (LATERAL).
+    /// The level may use the columns of the enclosing query directly, as a LATERAL subquery in FROM
+    /// does.
     Open,
     /// A subquery in an expression: outer values are passed as execution parameters.
     SubPlan(Vec<(ExecParameter, Expr)>),
@@ -179,7 +180,8 @@ pub struct Level {
     pub columns: Vec<ScopeColumn>,
     /// Relations that exist but may not be referenced from the current clause.
     pub unreachable: Vec<String>,
-    /// Relations left of a RIGHT or FULL join, which its right side may not use.
+    /// The names of relations on the left of a RIGHT or FULL join. Its right side may not refer to
+    /// them, even with LATERAL.
     pub not_lateral: Vec<String>,
     /// Name lookup skips this level, for example while a non-LATERAL subquery in its FROM is bound.
     pub hidden: bool,
@@ -193,7 +195,7 @@ pub struct Level {
     pub windows: Vec<super::window::BoundWindow>,
     pub named_windows: Vec<(String, super::window::WindowSpecification)>,
     pub sets: Vec<(ColumnId, SetCall)>,
-    /// The text location of the last call in `sets`.
+    /// The text location of the last set-returning call in `sets`, for error messages.
     pub last_set: u32,
     /// GROUPING() calls: the output column of each, and its arguments with their text locations.
     pub groupings: Vec<(ColumnId, Vec<(Expr, u32)>)>,

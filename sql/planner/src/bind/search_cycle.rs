@@ -30,18 +30,19 @@ use crate::walk::type_of;
 
 /// The name of the hidden depth column. The control character avoids collisions with users' names.
 const DEPTH: &str = "\u{1}depth";
-/// The qualifier of the added columns in the row of the working table.
+/// The hidden table alias by which the generated SQL refers to the SEARCH and CYCLE columns of the
+/// working table, that is, of the previous iteration's row.
 const BEFORE: &str = "\u{1}before";
 
-/// An added column, with its SQL for the non-recursive term (`start`) and the recursive term
-/// (`step`).
+/// A column that SEARCH or CYCLE adds to a recursive query, with the SQL that computes it in the
+/// non-recursive term (`start`) and in the recursive term (`step`).
 pub struct AddedColumn {
     name: String,
     start: String,
     step: String,
 }
 
-/// All columns that the clauses of one WITH query add.
+/// All columns that the SEARCH and CYCLE clauses of one WITH query add.
 #[derive(Default)]
 pub struct AddedColumns {
     pub columns: Vec<AddedColumn>,
@@ -136,7 +137,8 @@ pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<Ad
             Some((value, default)) => (value.to_string(), default.to_string()),
             None => ("true".to_owned(), "false".to_owned()),
         };
-        // One CASE holds both values, so that they are coerced to a common type.
+        // Builds the SQL for the CYCLE mark column. Its two possible values are in one CASE, so
+        // that they are coerced to a common type.
         let marked =
             |condition: &str| format!("CASE WHEN {condition} THEN {value} ELSE {default} END");
         let row = row_of(&cycle.columns);
@@ -163,7 +165,7 @@ pub fn require_recursion(table: &ast::CommonTable) -> SqlResult<()> {
     Err(error(sqlstate::SYNTAX_ERROR, "WITH query is not recursive", table.location))
 }
 
-/// Rejects a term that is itself a set operation.
+/// Fails if a term of a recursive query with SEARCH or CYCLE is itself a set operation.
 pub fn require_plain_terms(operation: &ast::SetOperation) -> SqlResult<()> {
     for (side, term) in [("left", &operation.left), ("right", &operation.right)] {
         if matches!(*term, ast::QueryBody::SetOperation(_)) {
@@ -189,13 +191,15 @@ impl AddedColumns {
         self.columns.is_empty()
     }
 
-    /// For each added column, whether it is an output of the WITH query.
+    /// For each column that SEARCH or CYCLE adds, whether it is an output of the WITH query. Only
+    /// the internal depth counter is hidden.
     pub fn shown(&self) -> impl Iterator<Item = bool> + '_ {
         self.columns.iter().map(|added| added.name != DEPTH)
     }
 }
 
-/// Binds expressions over the columns of a term and the added columns of the working table.
+/// Binds the SQL expressions in `texts`. They may refer to `term`, the output columns of one term
+/// of a recursive query, and to `before`, the SEARCH and CYCLE columns of the working table.
 fn bind_over_term(
     binder: &mut Binder<'_>,
     term: &[(String, ColumnId)],
@@ -240,8 +244,8 @@ fn add_to_scope(
     Ok(())
 }
 
-/// Binds the added columns for the non-recursive term. Returns the name, type and projection of
-/// each.
+/// Binds the columns that SEARCH and CYCLE add to the non-recursive term of a recursive query.
+/// Returns the name, type and projection of each column.
 pub(super) fn bind_start_columns(
     binder: &mut Binder<'_>,
     added_columns: &AddedColumns,
@@ -258,8 +262,8 @@ pub(super) fn bind_start_columns(
         .collect())
 }
 
-/// Projects the added columns over the recursive term, and filters out the successors of
-/// cycles. Also returns the columns' ids.
+/// Adds the SEARCH and CYCLE columns to the recursive term, and filters out rows whose predecessor
+/// closed a cycle. Returns the new tree and the ids of the added columns.
 pub(super) fn bind_step_columns(
     binder: &mut Binder<'_>,
     added_columns: &AddedColumns,

@@ -1,4 +1,4 @@
-//! SELECT, and the ORDER BY, LIMIT and locking clauses of any query.
+//! Binds SELECT, and the ORDER BY, LIMIT and locking clauses of any query.
 
 use syntax::ast;
 use types::{SqlResult, oid, sqlstate};
@@ -47,7 +47,8 @@ struct OutputClauses {
     having: Vec<Expr>,
     order: Vec<SortKey>,
     distinct_on: Vec<Expr>,
-    /// For each key of ORDER BY, then of DISTINCT ON: the position of the target that it names.
+    /// For each key of ORDER BY, then of DISTINCT ON: the position of the select-list item that it
+    /// names, if any.
     key_targets: Vec<Option<usize>>,
 }
 

@@ -1,4 +1,4 @@
-//! UNION, INTERSECT, EXCEPT.
+//! Binds UNION, INTERSECT and EXCEPT.
 
 use syntax::ast;
 use types::{SqlResult, oid, sqlstate};

@@ -1,4 +1,4 @@
-//! Subqueries in expressions.
+//! Binds subqueries in expressions.
 
 use functions::type_catalog::array_type;
 use syntax::ast;

@@ -1,4 +1,4 @@
-//! Functions in FROM, and the names and types of their columns.
+//! Binds functions in FROM, and determines the names and types of their columns.
 
 use std::borrow::Cow;
 
@@ -28,14 +28,14 @@ use crate::walk::type_of;
 
 type Fields = Vec<(String, SqlType)>;
 
-/// A call with its result type and the names of its OUT parameters.
+/// A function call in FROM, with its result type and the names of its OUT parameters.
 struct RowFunction {
     call: SetCall,
     result: SqlType,
     names: Vec<String>,
 }
 
-/// How the rows of a call become columns.
+/// How the result of a function in FROM is split into columns.
 enum Shape {
     /// One value of a type that is not composite.
     Scalar,

@@ -83,7 +83,8 @@ pub(crate) fn open_row_scope(
     Ok((first, std::mem::replace(&mut binder.scopes, Scopes::only(Level::with_item(item)))))
 }
 
-/// The scope item for a row of the relation that begins at column `first`.
+/// Creates the scope entry through which names refer to a row of the relation. The row's plan
+/// columns begin at `first`.
 pub(super) fn row_item(
     binder: &mut Binder<'_>,
     relation: &Relation,

@@ -38,8 +38,8 @@ pub(super) fn selects_row_keys(plan_columns: &Columns, plan: &SubPlan) -> bool {
         .is_some_and(|query| query.columns.iter().all(|id| is_system_column(plan_columns, *id)))
 }
 
-/// Resolves a `tid` or `tid[]` operand against the tables whose `ctid` the statement names.
-/// Other operands are unchanged.
+/// Wraps a `tid` or `tid[]` operand in a call that converts it to row keys of the tables whose
+/// `ctid` the statement uses. Other operands are returned unchanged.
 pub(super) fn resolve_tid(
     catalog: &dyn CatalogView,
     plan_columns: &Columns,
@@ -55,8 +55,8 @@ pub(super) fn resolve_tid(
     if is_row_key || !matches!(ty.oid, oid::TID | oid::TID_ARRAY) {
         return operand;
     }
-    // A `tid` that resolves to no row is unequal to every `ctid`, but cannot be ordered against
-    // one.
+    // A `tid` that refers to no existing row is unequal to every `ctid`, but has no order relative
+    // to them. So for `<`, `<=`, `>` and `>=`, the row must exist.
     let must_exist = matches!(operator, "<" | "<=" | ">" | ">=");
     let mut arguments = vec![operand, constant(Datum::Bool(must_exist), oid::BOOL)];
     let mut pending = plan_columns.addressed_tables.clone();

@@ -1,4 +1,4 @@
-//! UPDATE and DELETE.
+//! Binds UPDATE and DELETE.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! VALUES as a query.
+//! Binds a VALUES list as a query.
 
 use syntax::ast;
 use types::{SqlResult, SqlType, oid, sqlstate};

@@ -45,14 +45,14 @@ impl ViewWrite {
     }
 }
 
-/// One view of the chain.
+/// One view in the chain of nested views through which a statement writes to a table.
 struct Layer {
     view: Arc<Relation>,
-    /// The alias of the underlying relation in the view's query.
+    /// The alias under which this view's query refers to the table or view that it selects from.
     below: ast::Alias,
     items: Vec<ast::SelectItem>,
     filter: Option<ast::Expr>,
-    /// A CHECK OPTION applies the view's condition to new rows.
+    /// Whether a CHECK OPTION requires new rows to satisfy this view's WHERE condition.
     checked: bool,
 }
 
@@ -60,9 +60,9 @@ struct Layer {
 /// trigger.
 pub struct WritableView {
     pub base: Arc<Relation>,
-    /// The innermost view selects from ONLY the table.
+    /// The innermost view has `FROM ONLY table`.
     pub only: bool,
-    /// Outermost first.
+    /// The views between the statement and the base table, outermost first.
     layers: Vec<Layer>,
 }
 
@@ -72,23 +72,25 @@ impl WritableView {
         self.layers.last().and_then(|layer| checked_role(&layer.view))
     }
 
-    /// For each view, outermost first: the role that it acts as, and its underlying relation.
+    /// For each view, outermost first: the role whose privileges apply to what it reads (`None` for
+    /// the current user), and the relation that it selects from.
     fn steps(&self) -> impl Iterator<Item = (Option<types::Oid>, &Arc<Relation>)> {
         let below = self.layers.iter().skip(1).map(|layer| &layer.view).chain([&self.base]);
         self.layers.iter().map(|layer| checked_role(&layer.view)).zip(below)
     }
 }
 
-/// The view's columns and conditions over one row of the table.
+/// The columns and WHERE conditions of an updatable view, bound over one row of its base table.
 pub struct ViewRow {
     pub columns: Vec<ScopeColumn>,
-    /// Innermost first.
+    /// The bound form of each view between the statement and the base table, innermost first.
     layers: Vec<BoundLayer>,
 }
 
 /// Why a chain of views could not be bound.
 enum LayerError {
-    /// The view at position `layer` computes its rows. `detail` explains how.
+    /// The view at position `layer` of the chain is not updatable, because its rows are computed,
+    /// for example by an aggregate. `detail` is the error's DETAIL text.
     NotUpdatable {
         layer: usize,
         detail: &'static str,
@@ -98,7 +100,8 @@ enum LayerError {
 
 impl From<SqlError> for LayerError {
     fn from(mut failure: SqlError) -> LayerError {
-        // The location refers to the view's text, not to the statement.
+        // Drop the error's location: it is an offset in the view's definition, not in the client's
+        // statement.
         failure.fields_mut().location = None;
         LayerError::Failed(failure)
     }
@@ -108,12 +111,13 @@ struct BoundLayer {
     view: Arc<Relation>,
     checked: bool,
     terms: Vec<Expr>,
-    /// For each column of the view its position in the table, if it is a column of the table.
+    /// For each column of the view, the position of the base table column that it shows, or `None`
+    /// if it is computed.
     positions: Vec<Option<usize>>,
 }
 
-/// The columns of views whose defaults replace the table's: position in the table, view, position
-/// in the view.
+/// The columns for which a view's default replaces the base table's. Each entry holds the column's
+/// position in the table, the view, and the column's position in the view.
 pub type ViewDefaults = Vec<(usize, Arc<Relation>, usize)>;
 
 impl ViewRow {
@@ -331,8 +335,9 @@ pub(super) fn resolve_writable_view(
     }
 }
 
-/// For each view, requires its role to have `access` on the underlying relation's columns.
-/// `positions` are in the base table.
+/// For each view that the statement writes through, records that the view's owner (or the current
+/// user, with `security_invoker`) needs `access` on the written columns of the underlying relation.
+/// `positions` are column positions in the base table.
 pub(super) fn require_view_writes(
     binder: &mut Binder<'_>,
     through: &WritableView,
@@ -503,7 +508,7 @@ fn bind_each_layer(
     Ok(ViewRow { columns, layers })
 }
 
-/// The scope item for a row of a view.
+/// Creates the scope entry through which names refer to a row of a view.
 pub(super) fn view_item(view: &Relation, row: &ViewRow, name: String) -> Item {
     Item {
         name,

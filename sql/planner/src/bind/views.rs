@@ -33,7 +33,8 @@ pub(super) fn bind_view_query(
     let mut copies = Vec::new();
     for (output, column) in bound.outputs.iter_mut().zip(relation.live_columns()) {
         output.name.clone_from(&column.name);
-        // Each column of a view has privileges of its own, so it needs an id of its own.
+        // If the view outputs the same column twice, give the second copy its own id, because
+        // privileges are tracked for each view column separately.
         if !seen.insert(output.id) {
             let value = binder.columns.column(output.id);
             output.id = binder.columns.add(&column.name, crate::walk::type_of(&value));
@@ -73,7 +74,8 @@ fn bind_isolated_query(
         binder.isolated(|binder| binder.nested(|binder| bind_item_query(binder, query, lock)))
     });
     bound.map_err(|mut failure| {
-        // The location refers to the definition's text, not to the statement.
+        // Drop the error's location: it is an offset in the view's definition, not in the client's
+        // statement.
         failure.fields_mut().location = None;
         failure
     })

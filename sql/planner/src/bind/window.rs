@@ -1,4 +1,4 @@
-//! Window functions: OVER and the WINDOW clause.
+//! Binds window functions: OVER and the WINDOW clause.
 
 use functions::FunctionKind;
 use syntax::ast;

@@ -1,4 +1,4 @@
-//! The frame clause of a window, and its offsets.
+//! Binds the frame clause of a window, and its offsets.
 
 use functions::{resolve_operator, tables};
 use syntax::ast;
@@ -142,7 +142,8 @@ fn coerce_range_offset(
         };
         offset = coerce(binder, offset, wanted, location)?;
     }
-    // These column types accept only one offset type.
+    // For these types of the ORDER BY column, the offset must have one particular type. Coerce it
+    // to that type if possible.
     let only = types::SqlType::new(match key {
         oid::INT8 | oid::NUMERIC => key,
         oid::FLOAT4 | oid::FLOAT8 => oid::FLOAT8,

@@ -16,15 +16,16 @@ use crate::walk;
 
 /// One node of the tree that is printed.
 pub struct Node<'p> {
-    /// The plan node that yields this node's rows: the topmost one, if filters or projections are
-    /// merged into it.
+    /// The plan node whose output rows this EXPLAIN node reports. If filters or projections are
+    /// merged into this EXPLAIN node, it is the topmost of the merged plan nodes.
     pub plan: Option<&'p Plan>,
-    /// The lowest of the merged plan nodes, which has the storage and filter counters.
+    /// The plan node whose counters of storage reads and filtered rows this EXPLAIN node reports.
+    /// If several plan nodes are merged into this EXPLAIN node, it is the lowest of them.
     pub reader: Option<&'p Plan>,
     pub name: String,
-    /// Follows the name in the text format: `using i on t`.
+    /// The text that follows the node's name in the text format, such as `using i on t`.
     pub suffix: String,
-    /// The fields that replace the suffix in the structured formats.
+    /// The fields that the structured formats (JSON, YAML, XML) show instead of `suffix`.
     pub facts: Vec<(&'static str, String)>,
     pub properties: Vec<(&'static str, String)>,
     /// The partitions that the statement modifies, listed below the name.
@@ -193,7 +194,7 @@ impl Writer {
                 sort_over(plan, self.node(input), keys, *presorted)
             }
             Operator::TopN { input, keys, presorted, .. } => {
-                // Shown as PostgreSQL would: Limit over Sort.
+                // Show the top-N sort as PostgreSQL does: as a Limit node over a Sort node.
                 let mut sort = sort_over(plan, self.node(input), keys, *presorted);
                 sort.estimate.rows = input.estimate.rows;
                 sort.plan = Some(plan);
@@ -475,7 +476,8 @@ impl Writer {
         node
     }
 
-    /// An UPDATE or DELETE, which also lists the partitions that it modifies.
+    /// Builds the EXPLAIN node of an UPDATE or DELETE, which also lists the partitions that it
+    /// modifies.
     fn modify_rows<'p>(
         &mut self,
         name: &str,

@@ -22,7 +22,8 @@ use crate::plan::{Estimate, IndexRange, JoinKind};
 pub struct Access {
     pub index: Option<usize>,
     pub index_only: bool,
-    /// The values still refer to column ids, not positions.
+    /// The index ranges to scan. Their expressions still refer to columns by `ColumnId`, not by
+    /// position in a row.
     pub ranges: Vec<IndexRange>,
     pub direction: Direction,
     /// Conditions that the range does not guarantee.
@@ -37,13 +38,14 @@ pub struct Access {
     pub unique: bool,
     /// The rows in the ranges, before the other conditions are applied.
     pub read: f64,
-    /// Set for a bitmap scan.
+    /// The bitmap of a bitmap scan; `None` for other access paths.
     pub bitmap: Option<BitmapAccess>,
 }
 
 /// Rows and pages of a table before any condition.
 pub fn table_size(planner: &Planner<'_>, table: &Table) -> (f64, f64) {
-    // A table that was empty, as a queue often is, may be filled at any moment.
+    // Ignore statistics that show an empty table. Such a table, often a queue, may be filled at any
+    // moment.
     let statistics = planner.statistics(table.relation.oid).filter(|known| known.rows > 0.0);
     let analyzed = statistics.as_ref().map_or(0.0, |known| known.rows);
     let added = planner.catalog.added_rows(table.relation.oid, analyzed);
@@ -62,8 +64,8 @@ pub fn table_size(planner: &Planner<'_>, table: &Table) -> (f64, f64) {
     (rows, (rows / per_page).ceil())
 }
 
-/// All candidate access paths, starting with the sequential scan. `extra` are join conditions
-/// whose other side is known when the table is read.
+/// All candidate access paths of a table, starting with the sequential scan. `extra` holds join
+/// conditions that compare the table's columns with values known before the table is read.
 pub fn access_paths(
     planner: &Planner<'_>,
     table: &Table,
@@ -172,7 +174,8 @@ fn index_access(
         read.min(pages.max(read * 0.5)) * settings.random_page * 0.75
             + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
     };
-    // A skip scan finds each value, then opens its range.
+    // For each distinct value of its skipped columns, a skip scan makes two lookups: one to find
+    // the value, and one to open the range under it.
     let startup = 0.15 + search.skips * 2.0 * lookup_cost(false, true, 0.0);
     let mut total = startup
         + settings.random_page * 0.5

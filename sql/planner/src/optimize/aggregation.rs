@@ -53,7 +53,8 @@ pub(super) fn plan_groups(
     let sorted = !key_order.is_empty() && {
         let presorted = planner.presorted(&planned, &key_order);
         let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
-        // A sort would evaluate a volatile key a second time.
+        // Do not choose sorting just to stop early if a key is volatile, because the sort would
+        // evaluate that key a second time.
         let is_volatile = keys.iter().any(|key| walk::is_volatile(&key.1));
         presorted.is_complete()
             || stops_early && !is_volatile

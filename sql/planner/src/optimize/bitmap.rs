@@ -231,8 +231,8 @@ fn bitmap_source(
     }
 }
 
-/// The most selective B-tree ranges for one arm of an OR. They may also use the table's other
-/// `terms`.
+/// Finds the most selective B-tree index ranges for `side`, one branch of an OR. The ranges may
+/// also use the table's other conditions, `terms`.
 fn ranges_of_side(
     planner: &Planner<'_>,
     table: &Table,
@@ -313,8 +313,9 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
             EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
-            // A query on range values searches one key range for each class of range lengths. Most
-            // classes are empty, so each counts as a fraction of a lookup.
+            // A query on range values searches one key range for each size class into which the
+            // index groups ranges by length. Most classes are empty, so each key range counts as a
+            // fraction of a lookup.
             EntryQuery::Between(..) => 0.25,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }

@@ -79,8 +79,9 @@ fn or(terms: impl Iterator<Item = Expr>) -> Expr {
     Expr::Or(flat.collect())
 }
 
-/// Matches `=` or `<>` between a predicate and TRUE or FALSE. Returns the predicate's position
-/// among the arguments, and whether the comparison holds where the predicate does.
+/// Matches a comparison of a predicate with TRUE or FALSE by `=` or `<>`, such as `(a < b) = true`.
+/// Returns the predicate's argument position, and true if the comparison is equivalent to the
+/// predicate, false if to its negation.
 fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
     let (left, kind, right) = comparison(condition)?;
     let (position, operand, truth) = match (left, right) {

@@ -1,6 +1,6 @@
 //! Cost parameters: PostgreSQL's, with a round trip to storage for each batch of look-ups.
 
-/// Bytes of a page, as PostgreSQL counts.
+/// The size of a page in the cost model, the same as PostgreSQL's.
 pub const PAGE_BYTES: f64 = 8_192.0;
 /// Pages assumed for a table that was never analyzed.
 pub const DEFAULT_PAGES: f64 = 10.0;
@@ -14,7 +14,7 @@ pub struct Settings {
     pub cpu_row: f64,
     pub cpu_index_row: f64,
     pub cpu_operator: f64,
-    /// One request to storage and back.
+    /// The cost of one round trip to storage.
     pub round_trip: f64,
     pub hash_join: bool,
     pub merge_join: bool,

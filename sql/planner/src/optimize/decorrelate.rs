@@ -99,9 +99,9 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
     Some(value)
 }
 
-/// Matches a correlated scalar subquery that is an aggregation below projections. Returns a copy of
-/// the aggregation with its parameters replaced by the outer columns, and the subquery's result as
-/// an expression over the aggregates.
+/// Matches a correlated scalar subquery that consists of an aggregation with projections above it.
+/// Returns a copy of the aggregation with its parameters replaced by the outer columns, and the
+/// subquery's result as an expression over the aggregates.
 fn plain_aggregate(
     plan: &SubPlan,
     is_outer: &dyn Fn(ColumnId) -> bool,
@@ -151,8 +151,9 @@ fn plain_aggregate(
     plain.then_some((aggregation, value))
 }
 
-/// Groups by the inner sides of the correlation's equalities, and returns the conditions that find
-/// an outer row's group.
+/// Decorrelates an aggregate subquery: groups it by the inner operands of the equalities in
+/// `correlation`, which link it to the outer query. Returns the join conditions that match an outer
+/// row to its group.
 fn group_by(
     groups: &mut Aggregation,
     correlation: &[Expr],
@@ -192,9 +193,9 @@ fn group_by(
     Some(on)
 }
 
-/// If evaluating the aggregation may raise an error, makes it mark the affected group as failed
-/// instead. Returns `None` if an error could occur outside any group, or if the statement could not
-/// continue after it.
+/// If evaluating the aggregation may raise an error, rewrites it to mark the affected group as
+/// failed instead of aborting the statement. Returns `None` if an error could occur outside any
+/// group, or if the statement could not continue after the error.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
@@ -218,7 +219,8 @@ fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()>
     (!fails || recovers).then_some(())
 }
 
-/// Sums of floats, intervals and money overflow, and arrays of different shapes do not combine.
+/// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
+/// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
 fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     let is_exact = |ty: &types::Oid| Family::of(*ty) == Family::Integer || *ty == oid::NUMERIC;
     match &*call.function.name {
@@ -228,8 +230,8 @@ fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     }
 }
 
-/// The same equality over operands of one family, so that an outer row equals the key of at most
-/// one group.
+/// Rewrites an equality so that both operands are in one type family. An outer row can then equal
+/// the key of at most one group.
 fn in_one_family(equality: &Call) -> Option<Call> {
     if Family::of_operator(&equality.function).is_some() {
         return Some(equality.clone());

@@ -43,9 +43,10 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    // A common term that may fail is factored out only if all terms before it are, because those
-    // terms may guard it. Otherwise it stays in the branches. If it is an equality, it is also
-    // repeated after the OR, where it can still be a join or index key.
+    // A term that all branches share, but that may raise an error, is factored out of the OR only
+    // if all terms before it are too, because those terms may prevent the error. Otherwise it stays
+    // in the branches. If it is an equality, it is also repeated after the OR, where it can still
+    // be a join or index key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
@@ -62,7 +63,8 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
             branch.retain(|term| !common.iter().any(|shared| same(shared, term)));
         }
         result.extend(common);
-        // A branch with nothing left is true whenever the common part is.
+        // If a branch consists only of the common terms, the OR is true whenever they are, so the
+        // rest of the OR can be dropped.
         if split.iter().any(Vec::is_empty) {
             return;
         }
@@ -79,12 +81,14 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     result.extend(keys);
 }
 
-/// A condition on `side` alone that an OR over several tables implies.
+/// Derives from an OR over several tables a condition that uses only the columns of `side`, and
+/// that holds whenever the OR does.
 pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     let Expr::Or(branches) = term else {
         return None;
     };
-    // An OR that uses only this side is pushed down whole.
+    // If the OR uses only this side's columns, there is nothing to derive: the OR itself is pushed
+    // down.
     if uses_only(term, &|id| side.makes(id)) {
         return None;
     }
@@ -95,7 +99,8 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     for branch in branches {
         let mut terms = Vec::new();
         conjuncts(branch.clone(), &mut terms);
-        // A term that may fail could be guarded by a term on the other side.
+        // Keep only the terms that use just this side and cannot raise an error. A term that can
+        // might rely on a term of the other side to exclude the failing rows.
         terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
         match terms.len() {
             0 => return None,

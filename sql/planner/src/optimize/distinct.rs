@@ -20,7 +20,8 @@ pub(super) fn plan_distinct(
     inner.order.clone_from(&need.order);
     inner.limit = goal_before_grouping(planner, need.limit, &input, keys.iter());
     let mut input = planner.plan(input, &inner)?;
-    // Hashing yields rows early too, but loses their order when it spills.
+    // If the parent wants only the first rows in some order, try DISTINCT over sorted input. A
+    // hash-based DISTINCT also yields rows early, but loses their order when it spills.
     if need.limit.is_some() && !need.order.is_empty() {
         let (order, serves) = grouping_order(&keys, &need.order);
         let order: Vec<SortKey> = order.into_iter().map(|(_, key)| key).collect();

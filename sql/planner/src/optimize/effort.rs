@@ -13,7 +13,7 @@ use crate::plan::{
 };
 use crate::walk;
 
-/// Volatile functions that never wait long.
+/// Volatile functions that never block for long.
 const QUICK: &[&str] = &[
     "nextval",
     "currval",
@@ -24,18 +24,21 @@ const QUICK: &[&str] = &[
     "uuidv7",
     "clock_timestamp",
 ];
-/// The largest LIMIT of a trivial scan.
+/// The limits for a statement to count as `Effort::Trivial`. `TRIVIAL_ROWS` is the largest LIMIT of
+/// a scan. `TRIVIAL_VALUES` is the most rows of a VALUES list, and the most keys of a unique
+/// lookup.
 const TRIVIAL_ROWS: i64 = 64;
 const TRIVIAL_VALUES: usize = 16;
 
-/// How demanding a plan is to run, in ascending order.
+/// How much work and waiting the execution of a plan may involve. The variants are in ascending
+/// order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effort {
     /// Small, bounded work: a look-up by a unique key, or a few rows of VALUES.
     Trivial,
     /// Any amount of work, but no waiting and no user-defined function.
     SelfContained,
-    /// Anything else, including operators that are not analyzed.
+    /// Any other work, including that of plan operators that this module does not classify.
     General,
 }
 
@@ -114,7 +117,7 @@ fn of_checks(of_views: &[Check], of_policies: &[PolicyCheck]) -> Effort {
     of_all(of_views.chain(of_policies.iter().map(|check| &check.condition)))
 }
 
-/// The effort of writing one row of the table.
+/// Classifies the work of writing one row to the table.
 fn of_target(target: &Target) -> Effort {
     if !target.incoming.is_empty()
         || !target.relation.triggers.is_empty()
@@ -132,7 +135,7 @@ fn of_target(target: &Target) -> Effort {
     ])
 }
 
-/// The effort of a scan's expressions, regardless of how many rows it reads.
+/// Classifies the work of evaluating a scan's expressions, regardless of how many rows it reads.
 fn of_scan_expressions(scan: &Scan) -> Effort {
     if scan.bitmap.is_some() || scan.nearest.is_some() {
         return Effort::General;
@@ -151,8 +154,8 @@ pub fn is_unique_lookup(scan: &Scan) -> bool {
         })
 }
 
-/// The effort of reading the first few rows of a plan. Returns `None` if the plan may discard rows
-/// that it reads, other than by skipping locked rows.
+/// Classifies the work of reading only the first few rows of a plan. Returns `None` if the plan may
+/// discard rows that it reads, other than by skipping locked rows.
 fn of_first_rows(plan: &Plan) -> Option<Effort> {
     match &plan.operator {
         Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),

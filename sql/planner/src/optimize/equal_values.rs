@@ -50,7 +50,7 @@ fn column_in(operand: &Expr) -> Option<&Expr> {
     Some(super::selectivity::stripped(operand)).filter(|one| matches!(one, Expr::Column { .. }))
 }
 
-/// Finds a term `column = value`, where the value is the same for all rows.
+/// Finds a condition `column = value` among `terms`, where the value is the same for all rows.
 pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
     let is_column = |operand: &Expr| super::selectivity::as_column(operand) == Some(column);
     let is_value = |operand: &Expr| {
@@ -65,7 +65,8 @@ pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
     found.cloned()
 }
 
-/// As [`among`], for the conditions that all rows of a tree have passed.
+/// Finds a condition `column = value` that all output rows of `node` satisfy, where the value is
+/// the same for all rows. Applies [`among`] to the filters in the tree.
 pub fn within(node: &Logical, column: ColumnId) -> Option<Expr> {
     limits::check();
     match node {
@@ -85,7 +86,8 @@ pub fn within(node: &Logical, column: ColumnId) -> Option<Expr> {
             JoinKind::Right => within(&join.right, column),
             JoinKind::Full => None,
         },
-        // Returning `None` is safe: the equality stays in the join.
+        // No equality is known for other nodes. Returning `None` is always safe: the caller then
+        // leaves the join condition as it is.
         _ => None,
     }
 }

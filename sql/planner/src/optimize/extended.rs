@@ -83,7 +83,8 @@ pub(super) fn equal(left: &Datum, right: &Datum) -> bool {
         || order_of(left, right) == Some(Ordering::Equal)
 }
 
-/// Whether the condition holds where the columns have these values; `None` is unknown.
+/// Evaluates the condition, taking each column's value from `value`. Returns `None` if the result
+/// is unknown.
 fn holds<'v>(term: &Expr, value: &impl Fn(ColumnId) -> &'v Datum) -> Option<bool> {
     limits::check();
     let one_of = |operand: &Expr, constants: &[&Datum]| {
@@ -125,8 +126,8 @@ fn holds<'v>(term: &Expr, value: &impl Fn(ColumnId) -> &'v Datum) -> Option<bool
     }
 }
 
-/// Three-valued OR (`answer` is true) or AND (false): any term that equals `answer` decides, and
-/// otherwise a NULL term gives NULL.
+/// Evaluates OR (if `answer` is true) or AND (if it is false) in three-valued logic. If any term
+/// equals `answer`, that is the result. Otherwise a NULL term makes the result NULL (`None`).
 fn decisive<'v>(
     terms: &[Expr],
     answer: bool,
@@ -227,7 +228,8 @@ impl Estimator<'_> {
                 attributes.dedup();
                 (chosen, attributes.len())
             };
-            // Of two lists that cover equally many columns, the narrower is more accurate.
+            // Choose the list of most common value combinations that covers the most columns of the
+            // conditions. On a tie, prefer the list with fewer columns, which is more accurate.
             let best = relation
                 .statistics
                 .groups
@@ -307,9 +309,9 @@ impl Estimator<'_> {
                 kept.iter().find(|known| known.0 == *column).map_or(1.0, |known| known.1)
             };
             let (first, second) = (from.iter().map(of).product::<f64>(), of(to));
-            // Estimate P(to | from) for the rows in which the dependency holds. The condition on
-            // `to` then keeps the rows that the conditions on `from` keep, as far as its own
-            // selectivity allows.
+            // Estimate the probability that the condition on `to` holds given those on `from`. In
+            // rows that follow the functional dependency, it holds whenever they do, unless it is
+            // the more selective one. In the other rows it is independent of them.
             let implied = if first <= second { 1.0 } else { second / first };
             let conditional = degree * implied + (1.0 - degree) * second;
             kept.iter_mut().filter(|known| known.0 == *to).for_each(|known| known.1 = conditional);
@@ -332,7 +334,8 @@ impl Estimator<'_> {
             if walk::is_volatile(key) {
                 return self.rows.max(1.0);
             }
-            // An expression makes as many groups as the columns in it.
+            // Assume that an expression yields as many groups as the columns that it uses, and
+            // collect those columns by table reference.
             walk::columns(key, &mut |id| {
                 let of = self.instance(id).map(|(instance, _)| instance);
                 let same = |used: &Vec<ColumnId>| {
@@ -373,15 +376,15 @@ impl Estimator<'_> {
         let mut groups = product.min(most);
         let rows = self.rows.min(tuples);
         if rows < tuples {
-            // The groups that still have a row after filtering (Yao's formula for random rows,
-            // simplified).
+            // Keep only the groups that are expected to have a row left after filtering (a
+            // simplified form of Yao's formula, for randomly chosen rows).
             groups *= 1.0 - ((tuples - rows) / tuples).powf(tuples / groups);
         }
         cost::whole_rows(groups)
     }
 
-    /// The largest subset of the columns that has an n-distinct statistic, and its number of
-    /// distinct combinations.
+    /// Finds the largest subset of the columns for which extended statistics hold an n-distinct
+    /// value. Returns that subset and its number of distinct combinations.
     fn widest(&self, columns: &[ColumnId]) -> Option<(Vec<ColumnId>, f64)> {
         let mut best: Option<(Vec<ColumnId>, f64)> = None;
         for id in columns {

@@ -43,7 +43,8 @@ pub(super) fn extreme_probes(
         let operand = Box::new(key.expression.clone());
         let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
         let fraction = 1.0 / size(planner, &input).0;
-        // NULLs are left out, so the index may have them at either end.
+        // The filter above removes NULLs, so an index serves with either NULLS FIRST or NULLS LAST.
+        // Try both orders.
         let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
         let costs = orders.into_iter().filter_map(|key| {
             Some((first_rows_cost(planner, &input, std::slice::from_ref(&key), fraction)?, key))
@@ -65,7 +66,8 @@ pub(super) fn extreme_probes(
     (budget > 0.0).then_some(probes)
 }
 
-/// The order whose first value is the aggregate's result.
+/// For `min`, `max` and the boolean aggregates: the sort key under which the first value is the
+/// aggregate's result.
 fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
     let descending = match &*call.function.name {
         "min" | "bool_and" | "every" => false,
@@ -83,7 +85,8 @@ fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
     is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
 }
 
-/// Plans the probes and cross-joins their single rows.
+/// Plans the `probes`, which are aggregations that each read one row for a `min` or `max`, and
+/// cross-joins their single-row results.
 pub(super) fn plan_extremes(
     planner: &mut Planner<'_>,
     probes: Vec<Aggregation>,
@@ -122,7 +125,8 @@ fn is_scan(node: &Logical) -> bool {
         | Logical::Project { input, .. }
         | Logical::Barrier { input } => is_scan(input),
         Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
-        // Any other input is aggregated in full.
+        // Any other input does not qualify for reading just its first row, so the aggregate reads
+        // all of it.
         _ => false,
     }
 }

@@ -87,7 +87,7 @@ fn is_builtin(function: &FunctionDef) -> bool {
     function.oid < oid::FIRST_USER_OID
 }
 
-/// Whether the node succeeds for all values of its children.
+/// Whether this expression node cannot raise an error, whatever values its children have.
 fn is_total(expr: &Expr) -> bool {
     match expr {
         Expr::Call(call) => is_total_call(call),
@@ -96,7 +96,8 @@ fn is_total(expr: &Expr) -> bool {
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
         | Expr::AnyAll { function, .. } => is_comparison(function),
-        // Without parameters, the subquery itself succeeds or fails for all rows alike.
+        // A subquery without parameters does not depend on the row, so moving it to other rows
+        // cannot cause a new error. Only the comparisons with its rows need checking.
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Quantified { tests, .. } => {
                 plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))
@@ -136,7 +137,8 @@ fn is_total_call(call: &Call) -> bool {
         return true;
     }
     match (operator_name(function.oid), &*function.arguments) {
-        // Only a malformed pattern fails.
+        // A pattern match fails only if the pattern is malformed. With a constant pattern, the
+        // outcome does not depend on the row.
         (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
             call.arguments.last().is_some_and(walk::is_constant)
         }

@@ -1,5 +1,5 @@
-//! The last step of an expression: column ids become positions, outer values become execution
-//! parameters, subqueries become plans.
+//! The last step of planning an expression: replaces column ids with positions in the input row,
+//! outer columns with execution parameters, and subqueries with their plans.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,15 +12,16 @@ use crate::logical::ColumnId;
 use crate::plan::{Operator, Plan};
 use crate::walk;
 
-/// For each parameterized right side being planned, innermost last: its outer columns and their
-/// slots.
+/// A stack with one frame for each right join input that is being planned to run once per left row,
+/// innermost last. A frame lists the outer columns that the input uses, with their execution
+/// parameter slots.
 #[derive(Default)]
 pub(super) struct OuterReferences {
     frames: Vec<Vec<(ColumnId, ExecParameter)>>,
 }
 
 impl OuterReferences {
-    /// Starts collecting the outer columns of a right side.
+    /// Starts collecting the outer columns that the right input of a join refers to.
     pub(super) fn open_frame(&mut self) {
         self.frames.push(Vec::new());
     }

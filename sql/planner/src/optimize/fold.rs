@@ -40,7 +40,8 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
             inner => truth(inner).map(|value| boolean(value.map(|value| !value))),
         },
         Expr::IsNull { operand, negated } => match &**operand {
-            // IS NULL on a row tests its fields.
+            // Do not fold IS NULL on a constant row here, because it tests the row's fields, not
+            // the row itself.
 Expr::Constant { value: Datum::Record(_), .. } => None,
 Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
             _ => None,

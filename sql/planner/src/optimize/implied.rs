@@ -93,7 +93,8 @@ fn constant(expr: &Expr) -> Option<(&Datum, Oid)> {
     }
 }
 
-/// Matches `IN` or `= ANY` over constants.
+/// If the expression is `operand IN (…)` or `operand = ANY (…)` over constants, returns the operand
+/// and the constants with their types.
 fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
         Expr::InList { operand, list, equal, negated: false } if is_named(equal.oid, "=") => {
@@ -109,7 +110,8 @@ fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     values.iter().all(|(_, ty)| comparable(own, *ty)).then_some((operand, values))
 }
 
-/// Matches `NOT IN` or `<> ALL` over constants.
+/// If the expression is `operand NOT IN (…)` or `operand <> ALL (…)` over constants, returns the
+/// operand and the constants with their types.
 fn none_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
         Expr::InList { operand, list, equal, negated: true } if is_named(equal.oid, "=") => {
@@ -151,7 +153,7 @@ fn comparable(left: Oid, right: Oid) -> bool {
 fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     limits::check();
     if fact.value.is_null() {
-        // A comparison with NULL is never TRUE, so it implies anything.
+        // The fact compares with NULL, so it is never TRUE, and therefore implies any condition.
         return true;
     }
     if let Some((operand, values)) = one_of(condition) {
@@ -198,8 +200,8 @@ const IS_TRUE: u8 = 1;
 const IS_FALSE: u8 = 2;
 const IS_NULL: u8 = 4;
 
-/// The boolean that a condition tests, and the values for which it passes: for `x IS NOT FALSE`,
-/// `x` with TRUE and NULL.
+/// Returns the boolean expression that a condition tests, and a bit set of the values for which the
+/// condition is true. For `x IS NOT FALSE`, these are `x` and {TRUE, NULL}.
 fn outcomes(condition: &Expr) -> (&Expr, u8) {
     match condition {
         Expr::Not(operand) => (operand, IS_FALSE),
@@ -244,7 +246,7 @@ fn excludes_null(term: &Expr, operand: &Expr) -> bool {
     }
 }
 
-/// Whether `expr` is NULL wherever `operand` is.
+/// Whether `expr` is NULL whenever `operand` is NULL.
 fn needs(expr: &Expr, operand: &Expr) -> bool {
     let (expr, operand) = (stripped(expr), stripped(operand));
     if same(expr, operand) {
@@ -323,7 +325,7 @@ mod tests {
         }
     }
 
-    /// Conditions without AND or OR.
+    /// Test conditions that contain neither AND nor OR.
     fn simple() -> Vec<Expr> {
         let mut found = Vec::new();
         for name in ["=", "<>", "<", "<=", ">", ">="] {
@@ -426,7 +428,8 @@ mod tests {
         }
     }
 
-    /// Whether the second condition really is TRUE wherever the first is.
+    /// Whether `condition` is TRUE for every test row for which `term` is TRUE, checked by
+    /// evaluating both.
     fn holds(term: &Expr, condition: &Expr) -> bool {
         let numbers = [None, Some(0), Some(1), Some(2), Some(3), Some(4)];
         let flags = [None, Some(0), Some(1)];
@@ -448,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn prover_is_sound_for_simple_conditions() {
+    fn predicate_prover_proves_only_true_implications_of_simple_conditions() {
         // Contradictions and tautologies are left out, because the prover never receives them.
         let always = call("=", number(Some(1)), number(Some(1)));
         let never = not(always.clone());
@@ -456,13 +459,14 @@ mod tests {
         simple.retain(|one| !holds(one, &never) && !holds(&always, one));
         let pairs = simple.iter().flat_map(|term| simple.iter().map(move |other| (term, other)));
         let proven = pairs.filter(|(term, condition)| check(term, condition)).count();
-        // About 2,000 implications hold. The unproven ones involve boolean tests of a comparison,
-        // or quantifiers other than `= ANY` and `<> ALL`.
+        // Check that the prover finds a fair share of the roughly 2,000 implications that hold. It
+        // misses those with boolean tests of a comparison, or with quantifiers other than `= ANY`
+        // and `<> ALL`.
         assert!(proven >= 750, "{proven} proven");
     }
 
     #[test]
-    fn prover_is_sound_for_and_and_or() {
+    fn predicate_prover_proves_only_true_implications_of_and_or_conditions() {
         let simple: Vec<Expr> = simple().into_iter().step_by(3).collect();
         for first in &simple {
             for second in &simple {
@@ -478,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn prover_finds_common_implications() {
+    fn predicate_prover_finds_common_partial_index_implications() {
         let x = |name: &str, value| call(name, column(X), number(Some(value)));
         let present = null_test(column(X), true);
         let proven = [

@@ -18,7 +18,8 @@ use crate::walk::{self, type_of};
 #[derive(Clone, Copy)]
 pub enum Condition<'e> {
     Term(&'e Expr),
-    /// A comparison that a term implies: one pair of a row comparison, or the bound of `< ANY`.
+    /// A comparison that is not written in the query but follows from one of its conditions: one
+    /// pair of fields of a row comparison, or the bound that `x < ANY (array)` implies.
     Compared(&'e Expr, Comparison, &'e Expr),
 }
 
@@ -81,8 +82,8 @@ fn value_of_type(catalog: &dyn CatalogView, value: &Expr, ty: Oid) -> Option<Exp
     Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
 }
 
-/// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain
-/// can be searched for.
+/// Returns the search value for an index key whose type is a domain over `char(n)`. Such keys keep
+/// their padding, so only a value of the same domain can be searched for.
 fn padded_domain_value<'e>(
     catalog: &dyn CatalogView,
     key: &KeyShape,
@@ -197,7 +198,7 @@ pub(super) fn key_constraint(
     }
 }
 
-/// A search for `operand IS NULL`, or with `negated` for `IS NOT NULL`.
+/// Converts `operand IS NULL`, or `IS NOT NULL` if `negated`, to a constraint on the index key.
 fn null_test(
     catalog: &dyn CatalogView,
     operand: &Expr,
@@ -215,7 +216,8 @@ fn null_test(
     }
 }
 
-/// A search for `operand = ANY (array)`, where `equal` is the operator's function.
+/// Converts `operand = ANY (array)` to a constraint on the index key. `equal` is the function of
+/// the `=` operator.
 fn any_element(
     catalog: &dyn CatalogView,
     operand: &Expr,
@@ -239,7 +241,8 @@ fn any_element(
     any_of(catalog, &list.collect::<Vec<_>>(), searched, key)
 }
 
-/// A search for each of the values, converted to `element`.
+/// Builds the constraint that the index key equals one of the values in `list`, each converted to
+/// the type `element`.
 fn any_of(
     catalog: &dyn CatalogView,
     list: &[Expr],
@@ -305,8 +308,8 @@ fn comparison_constraint(
     search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
 }
 
-/// Integers of all widths have the same key encoding, and so do floats. That does not hold for
-/// domains over them.
+/// Whether values of type `ty` have the same index key encoding as `key`. That holds for integers
+/// of all widths and for floats of both widths, but not for domains over them.
 fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     matches!(
         (Family::of(key.ty.oid), Family::of(ty)),
@@ -314,7 +317,8 @@ fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     )
 }
 
-/// Strips the cast to a wider integer that a row comparison, a list or a USING column adds.
+/// Strips a cast to a wider integer type. The binder adds such casts for row comparisons, IN lists
+/// and USING columns.
 pub fn unwidened(operand: &Expr) -> &Expr {
     let Expr::Cast(cast) = operand else { return operand };
     match (type_of(&cast.operand).oid, cast.ty.oid) {
@@ -323,8 +327,9 @@ pub fn unwidened(operand: &Expr) -> &Expr {
     }
 }
 
-/// Bounds for a `date` or `timestamp` key that is compared with a more precise type. Several keys
-/// may equal the value, or none.
+/// Builds the index bounds for a `date` or `timestamp` key that is compared with a `timestamptz`,
+/// or a `date` key that is compared with a `timestamp`. The value has no exact counterpart in the
+/// key's type: several keys may equal it, or none.
 fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyConstraint> {
     let function = match (ty, type_of(value).oid) {
         (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,

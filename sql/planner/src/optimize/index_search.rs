@@ -21,13 +21,13 @@ use crate::{families, walk};
 const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 
 pub struct IndexSearch {
-    /// Empty for a full index scan.
+    /// The index ranges to read. The list is empty for a full index scan.
     pub ranges: Vec<IndexRange>,
     /// For each term, whether the ranges were derived from it. `guaranteed` tells for each term
     /// whether all rows in the ranges satisfy it.
     pub used: Vec<bool>,
     pub guaranteed: Vec<bool>,
-    /// Leading columns that have one value, or only NULL, in all rows that satisfy the terms.
+    /// The number of leading index columns that the conditions fix to a single value or to NULL.
     pub equal_columns: usize,
     /// The search finds at most one row.
     pub unique: bool,
@@ -76,8 +76,8 @@ pub(super) fn index_searches(
     found
 }
 
-/// The range of the index's leading columns, skipping up to `skipped` columns that have no
-/// condition.
+/// Builds an index range from the conditions on the index's leading columns. Up to `skipped`
+/// columns that have no condition may be skipped, for a skip scan.
 fn match_range(
     catalog: &dyn CatalogView,
     of: TableIndex<'_>,
@@ -133,14 +133,16 @@ fn search_of(
     }
 }
 
-/// The share of the table's rows that are in the index and satisfy these terms.
+/// The fraction of the table's rows that satisfy both the `consumed` conditions and the index's
+/// predicate, if it is a partial index.
 fn share_of_rows(planner: &Planner<'_>, of: TableIndex<'_>, consumed: Vec<&Expr>) -> f64 {
     let is_new = |part: &&Expr| !implied(planner.catalog.types(), part, &consumed);
     let met = consumed.iter().copied().chain(of.shape.predicate.iter().filter(is_new));
     planner.estimator(of.rows).all(&met.cloned().collect::<Vec<Expr>>())
 }
 
-/// One range for each alternative of the term at `place`, if each of them narrows the search.
+/// Builds an index search with one range for each alternative of `terms[place]`, which is an OR or
+/// a row comparison. Returns `None` unless the index can use a condition of every alternative.
 fn alternatives(
     planner: &Planner<'_>,
     of: TableIndex<'_>,
@@ -256,8 +258,8 @@ fn tightest(one: &Bound, other: &Bound, is_low: bool) -> Option<Bound> {
     (ty.oid < types::oid::FIRST_USER_OID).then_some(Bound { value, inclusive: true })
 }
 
-/// The alternatives of an OR or a row comparison: the term is true exactly if all conditions of one
-/// of them are.
+/// Splits an OR or a row comparison into alternatives, each a list of conditions. The term is true
+/// exactly if all conditions of at least one alternative are true.
 fn arms_of(term: &Expr) -> Option<Vec<Vec<Condition<'_>>>> {
     if let Expr::Or(arms) = term {
         let conditions = |arm| parts_of(arm).into_iter().map(Condition::Term).collect();

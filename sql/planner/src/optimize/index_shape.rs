@@ -44,11 +44,13 @@ impl IndexShape {
     }
 }
 
-/// Bound indexes, by the table's first column id and the index's position.
+/// Caches the bound keys and predicate of each index. The cache key is the id of the table's first
+/// column and the index's position in the table.
 #[derive(Default)]
 pub(super) struct ShapeCache(RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>);
 
-/// The cached shape of the index at this position; `None` if its expressions fail to bind.
+/// The bound keys and predicate of the table's index at `position`, from the cache if possible.
+/// Returns `None` if its expressions fail to bind.
 pub(super) fn index_shape(
     planner: &Planner<'_>,
     table: &Table,
@@ -91,7 +93,8 @@ fn make_shape(planner: &Planner<'_>, table: &Table, index: &Index) -> Option<Ind
     Some(IndexShape { keys, predicate })
 }
 
-/// An index's expression over the table's columns in this statement.
+/// Binds the SQL text of an index expression, so that it refers to the column ids that `table` has
+/// in this statement.
 fn index_expression(catalog: &dyn CatalogView, table: &Table, sql: &str) -> Option<Expr> {
     let mut bound =
         crate::bind_expression_for_relation(&table.relation, sql, None, catalog).ok()?;

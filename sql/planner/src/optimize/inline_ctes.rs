@@ -4,7 +4,8 @@ use crate::expression::Expr;
 use crate::logical::{Bound, BoundCte, Columns, Logical};
 use crate::tree;
 
-/// A WITH query that is inlined or unused keeps its id, but becomes empty and unnamed.
+/// Inlines the WITH queries that are read only once, and drops unused ones. Such a query keeps its
+/// id, but becomes empty and unnamed.
 pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, facts, .. } = columns;
     if ctes.is_empty() {

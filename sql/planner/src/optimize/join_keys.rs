@@ -20,12 +20,13 @@ use crate::{tree, walk};
 /// The cost of restarting a parameterized right side.
 pub const RESTART_COST: f64 = 1.0;
 
-/// A right side with the keys pushed into it.
+/// The right input of a join, rewritten so that it filters by the join keys of one left row, which
+/// it receives as execution parameters.
 pub struct ParameterizedSide {
     pub right: Logical,
     /// The execution parameters of `right`, each with its value as an expression over the left row.
     pub parameters: Vec<(ExecParameter, Expr)>,
-    /// The join's other conditions.
+    /// The join conditions that were not pushed into `right`.
     pub on: Vec<Expr>,
 }
 
@@ -42,8 +43,9 @@ pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     })
 }
 
-/// The right side with the join keys pushed into it, if `runs` executions should cost less than
-/// reading all of it.
+/// Rewrites the right input of a join to filter by the join keys of one left row. Returns `None`
+/// unless `runs` executions of the rewritten input are estimated to cost less than reading the
+/// whole input once.
 pub(super) fn parameterized_by_keys(
     planner: &mut Planner<'_>,
     right: &mut Logical,
@@ -70,16 +72,16 @@ pub(super) fn parameterized_by_keys(
     Some(ParameterizedSide { right: push(right.clone(), pushed), parameters, on: others })
 }
 
-/// The cost of finding the rows of `side` that match one row of the other side; `None` if no
-/// key reaches an index or prunes partitions.
+/// The cost of finding the rows of `side` that match one row of the join's other side, using the
+/// equalities in `on`. Returns `None` if no equality can use an index or prune partitions.
 pub(super) fn cost_by_keys(planner: &Planner<'_>, side: &Logical, on: &[Expr]) -> Option<f64> {
     let columns = on.iter().filter_map(|term| key_of(term, side));
     let costs = columns.filter_map(|(column, _)| cost_by_column(planner, side, column));
     costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
 }
 
-/// The cost of one search by an equality on the column. Mirrors how [`push`] moves such an
-/// equality down.
+/// The cost of finding the rows of `node` in which `column` equals a given value. It follows the
+/// column down the tree in the same way as [`push`] would move that equality.
 fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Option<f64> {
     limits::check();
     let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
@@ -102,7 +104,8 @@ fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Op
         | Logical::DistinctOn { input, keys, .. } => {
             is_among(keys).then(|| cost_by_column(planner, input, column))?
         }
-        // The join's other side needs a lookup too, so the cost doubles.
+        // Each row found in one input of this join needs a lookup in its other input too, so count
+        // the cost twice.
         Logical::Join(join) => {
             let side = if join.left.makes(column) { &join.left } else { &join.right };
             cost_by_column(planner, side, column).map(|cost| cost * 2.0)

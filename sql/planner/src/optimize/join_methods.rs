@@ -17,14 +17,14 @@ use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
 use crate::{families, walk};
 
-/// A join whose left side is planned, and whose algorithm is still open.
+/// A join of two inputs whose left side is planned, and whose algorithm is not yet chosen.
 struct Pair {
     kind: JoinKind,
     left: Physical,
     on: Vec<Expr>,
     /// The equalities of `on` that a hash or merge join can use, as left and right operands.
     keys: Vec<(Expr, Expr)>,
-    /// The other terms of `on`.
+    /// The conditions of `on` that are not in `keys`.
     residual: Vec<Expr>,
     right_need: Need,
     /// The right side refers to columns of the left.
@@ -39,7 +39,8 @@ struct Pair {
     keeps_order: bool,
 }
 
-/// An index search of the right table, and the join's terms that it does not cover.
+/// An index access path for the right table of a join, and the join conditions that it does not
+/// enforce.
 type Search = (Access, Vec<Expr>);
 
 /// A right side that is planned to run once per left row, with the join's keys as parameters.
@@ -84,8 +85,9 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // A nested loop could evaluate any condition of a FULL JOIN. PostgreSQL rejects all but
-    // constant ones, and so does the normal plan.
+    // Reject joins that cannot run as a nested loop. The executor could evaluate any condition of a
+    // FULL JOIN that way, but PostgreSQL accepts only constant ones, and so does Quorate unless
+    // `quorate.reference_plan` is on.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
         || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
@@ -179,8 +181,8 @@ impl Pair {
         Ok((pair, right, search))
     }
 
-    /// The total cost of an index join and the rows of the filtered table, if the index join beats
-    /// reading the table once.
+    /// If an index join is cheaper than reading the right table once, returns its total cost and
+    /// the row count of that table after its own filter.
     fn index_join_cost(
         &self,
         planner: &Planner<'_>,
@@ -191,7 +193,8 @@ impl Pair {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         let holds_row =
             access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
-        // The first match decides a semi- or anti-join.
+        // A semi- or anti-join stops at the first match, so without further conditions it reads
+        // only one matching row for each left row.
         let read = match yields_left_only(self.kind) && residual.is_empty() {
             true => access.read / access.estimate.rows.max(1.0),
             false => access.read,
@@ -376,7 +379,8 @@ fn output_layout(kind: JoinKind, left: &Physical, right: &Physical) -> Vec<Colum
     [&left.layout[..], right].concat()
 }
 
-/// The left and the right keys, each over the row of its own side.
+/// Converts a join's key pairs to two lists of executable expressions: one over the left row and
+/// one over the right row.
 fn finish_keys(
     planner: &mut Planner<'_>,
     keys: Vec<(Expr, Expr)>,
@@ -391,8 +395,8 @@ fn finish_keys(
     finished.collect()
 }
 
-/// Plans a right side. If it is `parameterized`, also returns its outer references as execution
-/// parameters.
+/// Plans the right input of a join. If `parameterized` is set, its references to outer columns
+/// become execution parameters, which are returned with the plan.
 fn plan_right(
     planner: &mut Planner<'_>,
     right: Logical,
@@ -484,7 +488,8 @@ fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
     on.iter().any(|term| equal_sides(term, left, right).is_some())
 }
 
-/// The operands of `left expression = right expression`, converted to one type.
+/// If the term is an equality between an expression over `left` and one over `right`, returns these
+/// two expressions, converted to one type.
 pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
     let (a, kind, b) = comparison(term)?;
     let (a, b) = &families::as_one_type(a, b)?;
@@ -544,7 +549,8 @@ pub(super) fn lookup(
         }
     }
     let mut access = best?;
-    // Join terms that the range does not cover are conditions over both sides.
+    // Of the conditions that the index range does not enforce, those that refer to the left side
+    // must be checked by the join, not by the scan.
     let mut residual = residual;
     let (own, joined): (Vec<Expr>, Vec<Expr>) = std::mem::take(&mut access.rest)
         .into_iter()

@@ -26,26 +26,28 @@ use crate::{tree, walk};
 
 /// The largest number of inputs for which all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
-/// Sets of inputs are 64-bit masks. More inputs are joined in the written order.
+/// The most inputs whose join order is optimized, because sets of inputs are 64-bit masks. With
+/// more inputs, they are joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
 /// The cost of a lookup for one left row, by a whole key or by a range, in units of a sequential
 /// page read. Measured at 6 and 25 microseconds, where a scan of 17,000 pages takes 0.2 s.
 const LOOKUP_POINT: f64 = 0.5;
 const LOOKUP_RANGE: f64 = 2.0;
-/// The cost of fetching the row of a secondary index entry.
+/// The cost of each row that an index lookup finds: `FETCHED_ROW` if the row must be fetched from
+/// the table, and `READ_ROW` if the index entry has the needed columns.
 const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
 /// The cost of a nested loop for each pair of rows.
 pub const PAIR_COST: f64 = 0.0125;
 
-/// The cost of looking up the matches of one left row. `holds_row`: the index entry has the needed
-/// columns, so no fetch follows.
+/// The cost of an index lookup that finds `found` matches for one left row. `holds_row` means that
+/// the index entries have all needed columns, so the rows need not be fetched.
 pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
     let start = if unique { LOOKUP_POINT } else { LOOKUP_RANGE };
     start + found * if holds_row { READ_ROW } else { FETCHED_ROW }
 }
 
-/// An index through which an input can be searched for each row of other inputs.
+/// An index of a join input that can be searched with values from one row of the other inputs.
 struct Lookup {
     /// The index is unique, and `columns` lists all of its columns.
     unique: bool,
@@ -54,17 +56,18 @@ struct Lookup {
     columns: Vec<KeyColumn>,
 }
 
-/// The equalities on one index column.
+/// The equality conditions that can supply a search value for one index column.
 struct KeyColumn {
-    /// The selectivity of an equality in the input's own filter, if there is one.
+    /// The selectivity of an equality on this column in the table's own filter, if there is one.
     own: Option<f64>,
-    /// The equalities with other inputs: the set of those inputs, and the selectivity.
+    /// One entry for each equality with columns of other join inputs: the bit set of those inputs,
+    /// and the selectivity.
     joined: Vec<(u64, f64)>,
 }
 
 impl Lookup {
-    /// The cost of one lookup after the inputs of `set` are joined; `None` if they provide no
-    /// search key.
+    /// The cost of one lookup in this index once the join inputs in `set` are available. Returns
+    /// `None` if they supply no usable search key.
     fn cost(&self, set: u64, all_rows: f64) -> Option<f64> {
         let (mut kept, mut joins, mut known) = (1.0, false, 0);
         for column in &self.columns {
@@ -85,10 +88,10 @@ impl Lookup {
     }
 }
 
-/// One input of a cluster of inner joins.
+/// One input of a group of inner joins that are reordered together, with its estimates.
 struct Leaf {
     rows: f64,
-    /// The rows before filtering, if the input is a table.
+    /// If this join input is a table: its row count before its filter is applied.
     all_rows: f64,
     cost: f64,
     /// The set of inputs that must be joined before this one: those that it references (LATERAL),
@@ -97,12 +100,12 @@ struct Leaf {
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// Other parameterized searches: the set of inputs that provide the keys, and the cost of one
-    /// search.
+    /// The ways to search this input for one outer row that `lookups` does not cover. Each entry
+    /// holds the bit set of the inputs that supply the search values, and the cost of one search.
     keyed: Vec<(u64, f64)>,
 }
 
-/// A semi- or anti-join over a cluster of inner joins.
+/// A semi- or anti-join that filters the result of a group of inner joins.
 pub struct Filter {
     pub kind: JoinKind,
     pub on: Vec<Expr>,
@@ -156,7 +159,7 @@ pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
 #[derive(Default)]
 pub struct Classes {
     sets: Vec<Vec<ColumnId>>,
-    /// The columns that the joins so far have made equal.
+    /// The sets of columns that the conditions of the joins built so far have made equal.
     joined: Vec<Vec<ColumnId>>,
 }
 
@@ -195,7 +198,8 @@ impl Classes {
                     });
                     if let Some((x, y, call)) = sample {
                         let mut term = Expr::Call(Box::new(call.clone()));
-                        // Substitute only the columns, so that relabeling casts are kept.
+                        // Build the implied equality from a copy of an existing one. Replace only
+                        // its columns, so that its relabeling casts are kept.
                         walk::replace(&mut term, &mut |part| match part {
                             Expr::Column { index, .. } if index == x => {
                                 Some(planner.columns.column(a))
@@ -218,10 +222,10 @@ impl Classes {
         self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
     }
 
-    /// Takes the conditions `on` of the next join, and removes the equalities that follow from the
-    /// conditions kept so far. Belonging to one equivalence class does not make an equality
-    /// redundant: no implied equality is added between columns of different types, so the two
-    /// columns may not have been compared yet.
+    /// Returns `on`, the conditions of the next join, without the equalities that follow from those
+    /// of earlier joins. It is not enough that both columns are in one equivalence class: no
+    /// implied equality is added between columns of different types, so the two columns may not
+    /// have been compared yet.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
         on.retain(|term| match (self.place(term), equal_columns(term)) {
             (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
@@ -263,8 +267,9 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
 
 /// Collects the outer references of a tree: the columns that it uses but does not produce.
 pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
-    // Recurse, because an aggregation's input columns are not in its output but are not outer
-    // references either.
+    // Removes from `used` the columns that `node` or any node below it produces. Recursion is
+    // needed because an aggregation's input columns are not in its output, yet are not outer
+    // references.
     fn remove_produced_columns(node: &mut Logical, used: &mut Vec<ColumnId>) {
         used.retain(|id| !node.makes(*id));
         for input in node.inputs_mut() {
@@ -279,9 +284,9 @@ pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     found.extend(used);
 }
 
-/// A join condition, as the search sees it.
+/// A join condition, reduced to what the search for a join order needs.
 struct Term {
-    /// The inputs that it refers to.
+    /// The bit set of the join inputs that the condition refers to.
     set: u64,
     selectivity: f64,
     is_equal: bool,
@@ -290,11 +295,13 @@ struct Term {
 
 pub struct JoinOrder {
     pub order: Vec<usize>,
-    /// The order was chosen for the row goal: only a part of the first input is read.
+    /// Whether this order was chosen to return the first rows quickly, as under LIMIT, so that only
+    /// part of the first input is read.
     pub stops_early: bool,
 }
 
-/// The cheapest join order. The last `nodes` are the right sides of the `filters`.
+/// Finds the cheapest order in which to join `nodes`. The last entries of `nodes` are the right
+/// sides of the semi- and anti-joins in `filters`.
 pub fn best(
     planner: &mut Planner<'_>,
     nodes: &mut [Logical],
@@ -357,8 +364,8 @@ pub fn best(
     JoinOrder { order: all_rows.order, stops_early: false }
 }
 
-/// The size and the dependencies of each input. The last `nodes` are the right sides of the
-/// `filters`.
+/// Computes the size and the dependencies of each join input. The last entries of `nodes` are the
+/// right sides of the semi- and anti-joins in `filters`.
 fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -> Vec<Leaf> {
     let count = nodes.len();
     let inner = count - filters.len();
@@ -406,7 +413,8 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
     leaves
 }
 
-/// Records how each input can be searched by the join `terms`, which `joined` describes.
+/// Records in `leaves` how each join input can be searched for one row of the other inputs, using
+/// the join conditions in `terms`. `joined[i]` describes `terms[i]`.
 fn add_searches(
     planner: &Planner<'_>,
     nodes: &[Logical],
@@ -448,7 +456,8 @@ fn places(nodes: &[Logical], terms: &[Expr]) -> u64 {
     set
 }
 
-/// The indexes through which an input can be searched for each row of other inputs.
+/// Finds the indexes of join input `node` that can be searched with values from one row of the
+/// other inputs.
 fn lookups(
     planner: &Planner<'_>,
     node: &Logical,
@@ -642,7 +651,8 @@ pub fn joined_rows(
     rows.max(1.0)
 }
 
-/// The rows and the cost of an input as the first of the order; `None` if it cannot come first.
+/// The estimated row count and cost of a join input if it comes first in the join order, or `None`
+/// if it cannot come first.
 type Start = Option<(f64, f64)>;
 
 struct Found {
@@ -655,7 +665,8 @@ struct Search {
     leaves: Vec<Leaf>,
     terms: Vec<Term>,
     classes: usize,
-    /// The rows must stay in the order of the first input, so there are no hash joins.
+    /// Whether the result must keep the order of the first input. If so, the search does not
+    /// consider hash joins.
     keeps_order: bool,
 }
 
@@ -664,8 +675,8 @@ impl Search {
         if starts.len() <= MAXIMUM_SEARCH { self.exhaustive(starts) } else { self.greedy(starts) }
     }
 
-    /// The rows and the cost after joining one more input; `None` if it depends on an input that is
-    /// not in `set`.
+    /// The row count and cost after input `place` is joined to the inputs in `set`. Returns `None`
+    /// if it depends on an input that is not in `set`.
     fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
         let leaf = &self.leaves[place];
         if leaf.depends & !set != 0 {
@@ -761,9 +772,9 @@ mod tests {
     }
 
     #[test]
-    fn lookup_cost_depends_on_known_key_prefix() {
-        // The first column equals a constant or a column of input 1. The second equals a column of
-        // input 2.
+    fn index_join_lookup_cost_depends_on_known_key_prefix() {
+        // The index has two columns. The first equals a column of join input `0b01` and, if `own`
+        // is set, also a constant. The second equals a column of input `0b10`.
         let lookup = |own| Lookup {
             unique: true,
             primary: true,
@@ -772,7 +783,7 @@ mod tests {
         let point = Some(lookup_cost(true, true, 1.0));
         assert_eq!(lookup(None).cost(0b11, 1_000_000.0), point);
         assert_eq!(lookup(Some(0.1)).cost(0b10, 1_000_000.0), point);
-        // The first column alone leaves a tenth of the rows.
+        // A lookup by only the first index column reads a tenth of the table's rows.
         let tenth = Some(lookup_cost(false, true, 100_000.0));
         assert_eq!(lookup(None).cost(0b01, 1_000_000.0), tenth);
         // The index is unusable without a value for its first column. A search by a constant alone,

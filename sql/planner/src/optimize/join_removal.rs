@@ -24,8 +24,8 @@ pub fn is_removable(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> 
         && !tree::is_volatile(&mut join.right, subqueries)
 }
 
-/// The column that the term equates with an outside value, by the equality of the column's own type
-/// family.
+/// If the term equates a column with a value from outside the input, returns that column. The
+/// equality must be the built-in one of the column's own type family.
 fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<ColumnId> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     Family::of_comparison(term)?;
@@ -67,7 +67,7 @@ fn is_unique(node: &Logical, mut columns: Vec<ColumnId>) -> bool {
         | Logical::Barrier { input }
         | Logical::Project { input, .. }
         | Logical::Sort { input, .. } => is_unique(input, columns),
-        // Uniqueness is not proven, so the join stays.
+        // For any other node, uniqueness cannot be proven, so the join is not removed.
         _ => false,
     }
 }

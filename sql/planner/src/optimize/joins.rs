@@ -27,7 +27,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     cluster.gather(Logical::Join(Box::new(join)));
     let mut need = need.clone();
     if !cluster.items.is_empty() {
-        // Computed columns of pulled-up derived tables are computed above the joins.
+        // If the parent needs columns that flattened subqueries computed, compute them in a
+        // projection above the joins.
         let wanted: Vec<(ColumnId, Expr)> =
             cluster.items.iter().filter(|item| need.has(item.0)).cloned().collect();
         if !wanted.is_empty() {
@@ -36,8 +37,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     }
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
     if leaves.is_empty() {
-        // Every inner input was a single row without columns. The semi- and anti-joins still need
-        // that row as their left side.
+        // All inputs of the inner joins were single rows without columns, and were dropped. Add one
+        // such row back, because the semi- and anti-joins need a left side.
         leaves.push(Logical::one_row());
     }
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
@@ -109,15 +110,17 @@ fn filters_cluster(join: &Join) -> bool {
     false
 }
 
-/// Inner joins, flattened, with the semi- and anti-joins over them.
+/// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
+/// reordered, together with the semi- and anti-joins above it.
 #[derive(Default)]
 struct Cluster {
     leaves: Vec<Logical>,
     terms: Vec<Expr>,
-    /// Projections between the joins are pulled up.
+    /// The items of the projections that stood between the joins. Flattening moves them above the
+    /// joins.
     items: Vec<(ColumnId, Expr)>,
     filters: Vec<join_order::Filter>,
-    /// The right sides of `filters`.
+    /// The right input of each semi- or anti-join in `filters`.
     rights: Vec<Logical>,
 }
 
@@ -157,7 +160,8 @@ impl Cluster {
             }
             Logical::Values { rows, columns } if columns.is_empty() && rows.len() == 1 => {}
             mut other => {
-                // A LATERAL input may use columns that were pulled up.
+                // A LATERAL input may refer to columns of the projections that were pulled above
+                // the joins. Replace those references with the projected expressions.
                 if !self.items.is_empty() {
                     substitute_within(&mut other, &self.items);
                 }
@@ -166,7 +170,8 @@ impl Cluster {
         }
     }
 
-    /// The same joins as a tree without projections between them.
+    /// Rebuilds the flattened inputs and conditions as a tree of inner joins, with no projections
+    /// between the joins.
     fn rebuild(self) -> Logical {
         let mut leaves = self.leaves.into_iter();
         let first = leaves.next().unwrap_or_else(Logical::one_row);

@@ -34,7 +34,8 @@ fn only_filters(node: &Logical) -> bool {
         Logical::Join(join) => {
             join.kind == JoinKind::Inner && only_filters(&join.left) && only_filters(&join.right)
         }
-        // Any other subquery stays lateral and runs once per left row.
+        // A subquery with any other node is not turned into an ordinary join: it stays LATERAL and
+        // runs once per left row.
         _ => false,
     }
 }

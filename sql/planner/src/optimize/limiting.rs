@@ -159,8 +159,8 @@ fn has_fallible_projection(operator: &Operator) -> bool {
         && (expressions.iter().any(may_fail) || has_fallible_projection(&input.operator))
 }
 
-/// Puts the limit below fallible projections. They compute whole batches, and must not fail for a
-/// row beyond the limit.
+/// Builds a Limit operator, and places it below any projections that may raise an error.
+/// Projections compute whole batches, and must not fail for a row beyond the limit.
 fn below_projections(
     plan: Plan,
     limit: Option<Expr>,

@@ -62,8 +62,9 @@ pub fn plan_statement(
     })
 }
 
-/// Removes the projections of unused outer join markers, which would hide the tables below them
-/// from index joins.
+/// Removes the projections that add only unused marker columns. A marker tells a whole-row
+/// reference whether an outer join found a match. Its projection would keep the table below it from
+/// being used in an index join.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {

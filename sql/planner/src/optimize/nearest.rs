@@ -1,4 +1,5 @@
-//! `ORDER BY vector <-> value LIMIT n` through an approximate index.
+//! Plans `ORDER BY vector <-> value LIMIT n` with an approximate vector index, which clusters the
+//! rows into *lists*.
 //!
 //! The scan below the sort yields the rows of the lists nearest to the value, and reads further
 //! lists until it has enough rows. The sort then orders them. So a filter makes the scan read more
@@ -49,7 +50,8 @@ pub(super) fn use_nearest(
     let rows = rows.unwrap_or(estimate.rows).max(1.0);
     let lists = lists_of(index, rows);
     let least = nearest.effort.lists(lists as usize) as f64 / lists;
-    // With a selective filter, more lists must be read to find enough rows.
+    // The fraction of the vector index's lists (clusters of rows) that the search reads. With a
+    // selective filter, more lists must be read to find enough rows.
     let share = least.max(wanted / estimate.rows.max(1.0)).min(1.0);
     let disabled = if planner.settings.index_scan { 0.0 } else { DISABLED };
     let is_disabled = estimate.total_cost >= DISABLED;
@@ -114,7 +116,7 @@ fn covers_filter(catalog: &dyn CatalogView, index: &Index, scan: &Scan) -> bool 
     implied(catalog.types(), &super::booleans::normalized(predicate), &[&filter])
 }
 
-/// The estimated number of lists in an index.
+/// The estimated number of lists (clusters of nearby vectors) in a vector index.
 fn lists_of(index: &Index, rows: f64) -> f64 {
     let option = index.options.iter().find(|(name, _)| name == "lists");
     let asked = option.and_then(|(_, value)| value.parse::<f64>().ok());
@@ -122,7 +124,8 @@ fn lists_of(index: &Index, rows: f64) -> f64 {
     lists.min(rows).max(1.0)
 }
 
-/// A plain scan below projections, and the sort key over its columns.
+/// If the plan is a plain scan below projections, returns the scan, and the sort key `key`
+/// rewritten as an expression over the scan's columns.
 fn scan_below(plan: &mut Plan, mut key: Expr) -> Option<(&mut Scan, Expr)> {
     match &mut plan.operator {
         Operator::Project { input, expressions } => {

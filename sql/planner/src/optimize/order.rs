@@ -44,8 +44,8 @@ pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortK
     (order, serves)
 }
 
-/// Whether an index condition fixes the column at this position to one value in each run of the
-/// plan.
+/// Whether an index condition fixes the output column at `position` to a single value during each
+/// execution of the plan.
 pub fn has_one_value(plan: &Plan, position: usize) -> bool {
     limits::check();
     let of_input = |input: &Plan| position < input.columns.len() && has_one_value(input, position);
@@ -59,7 +59,8 @@ pub fn has_one_value(plan: &Plan, position: usize) -> bool {
         Operator::NestedLoop(join) => {
             !matches!(join.kind, JoinKind::Right | JoinKind::Full) && of_input(&join.left)
         }
-        // Returning false is safe: it only costs a sort.
+        // Nothing is known about other operators. Returning false is always safe: at worst the plan
+        // gets an unnecessary sort.
         _ => false,
     }
 }
@@ -108,8 +109,8 @@ pub fn provided(
     count
 }
 
-/// Whether the plan yields no NULL at this position. NOT NULL holds where a table is read; an outer
-/// join or a grouping set above it adds NULLs.
+/// Whether the plan's output column at `position` is never NULL. A NOT NULL constraint guarantees
+/// this only at the table scan: an outer join or a grouping set above it can add NULLs.
 pub fn never_null(plan: &Plan, position: usize) -> bool {
     limits::check();
     let of_column = |input: &Plan, value: Option<&Expr>| match value {

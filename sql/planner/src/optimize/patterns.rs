@@ -6,16 +6,17 @@
 
 use crate::catalog_view::ColumnStatistics;
 
-/// A histogram with fewer bounds is ignored.
+/// A histogram with fewer bounds than this is not used to estimate a pattern's selectivity.
 const FEWEST_BOUNDS: usize = 10;
-/// A histogram with this many bounds is used without the guess.
+/// With at least this many histogram bounds, a pattern's selectivity comes from the histogram
+/// alone, without the guess from the pattern's characters.
 const ENOUGH_BOUNDS: usize = 100;
 /// The selectivity factors of a literal character, `_` and `%` in a pattern.
 const CHARACTER: f64 = 0.2;
 const ANY_CHARACTER: f64 = 0.9;
 const ANYTHING: f64 = 5.0;
-/// The least selectivity, and the least distance from 1: a sample cannot prove that nothing or
-/// everything matches.
+/// Pattern selectivities are kept between `LEAST` and `1 - LEAST`, because a sample cannot prove
+/// that no row or every row matches.
 const LEAST: f64 = 0.0001;
 
 /// The fraction of rows for which `holds` is true. `guess` is the fraction assumed for the values
@@ -91,7 +92,8 @@ pub fn regex_prefix(pattern: &str) -> Option<String> {
     let is_literal =
         |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
     let mut start: String = rest.chars().take_while(is_literal).collect();
-    // A quantifier may make the last character optional, also after a comment in parentheses.
+    // Drop the last character of the prefix if a quantifier follows, which may make it optional.
+    // `(` counts too, because a quantifier may come after a comment `(?#…)`.
     if rest[start.len()..].starts_with(['*', '?', '{', '(']) {
         start.pop();
     }
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_prefix_is_shared_by_all_matches() {
+    fn fixed_prefix_of_a_pattern_starts_every_matching_string() {
         assert_eq!(like_fixed_prefix(r"a\_b%c"), Some(("a_b".to_owned(), false)));
         assert_eq!(like_fixed_prefix(r"a\%"), Some(("a%".to_owned(), true)));
         assert_eq!(like_fixed_prefix("a\\"), None);
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn full_histogram_overrides_the_guess() {
+    fn pattern_selectivity_uses_only_statistics_with_a_full_histogram() {
         let found = matching(&column(&[("0x", 0.2), ("zz", 0.1)], 100, 0.2), 0.9, &|value| {
             starts(value, "0")
         });
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn short_histogram_is_blended_with_the_guess() {
+    fn pattern_selectivity_blends_a_short_histogram_with_the_heuristic() {
         let found = |bounds| {
             matching(&column(&[], bounds, 0.0), 0.5, &|_| Some(false)).expect("there is an answer")
         };
@@ -166,14 +168,14 @@ mod tests {
     }
 
     #[test]
-    fn selectivity_is_unknown_if_a_value_cannot_be_tested() {
+    fn pattern_selectivity_is_unknown_if_a_sampled_value_cannot_be_matched() {
         let mut facts = column(&[("a", 0.5)], 20, 0.0);
         facts.histogram[3] = Datum::Int4(1);
         assert_eq!(matching(&facts, 0.5, &|value| starts(value, "a")), None);
     }
 
     #[test]
-    fn longer_patterns_match_less() {
+    fn longer_like_patterns_get_lower_selectivity_estimates() {
         assert!((guess_like("%a%") - 1.0).abs() < 1e-9);
         assert!((guess_like("%green%") - 0.2f64.powi(5) * 5.0).abs() < 1e-9);
         assert!((guess_like(r"\%\_") - 0.04).abs() < 1e-9);

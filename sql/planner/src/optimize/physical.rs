@@ -50,10 +50,11 @@ impl Physical {
     }
 }
 
-/// The requirements of a parent node on its input: columns, preferred order and row goal.
+/// What a parent node needs from its input: columns, a preferred order, and the number of rows that
+/// it expects to read (the row goal).
 #[derive(Clone, Default)]
 pub struct Need {
-    /// Sorted, without duplicates.
+    /// The columns that the parent needs, sorted by id and without duplicates.
     pub columns: Vec<ColumnId>,
     /// The preferred order. It is only a hint: the parent sorts if the input does not provide it.
     pub order: Vec<SortKey>,
@@ -83,15 +84,15 @@ impl Need {
         self
     }
 
-    /// Returns the row goal if rows sorted by `order` allow the parent to stop early, which
-    /// requires the first key of the preferred order.
+    /// Returns the number of rows that the parent will read, if it can stop early on rows sorted by
+    /// `order`. That requires `order` to provide the first key of the parent's preferred order.
     pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
         let first = &self.order[..self.order.len().min(1)];
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
     }
 
-    /// Truncates the order at the first key that fails the test. If that is the first key, the row
-    /// goal is dropped too.
+    /// Truncates the preferred order at the first key that fails `test`. If no key remains, also
+    /// clears `limit`, because the parent must then sort all rows and cannot stop early.
     pub(super) fn keep_order_while(&mut self, test: impl Fn(&SortKey) -> bool) {
         let kept = self.order.iter().take_while(|key| test(key)).count();
         if kept == 0 && !self.order.is_empty() {
@@ -133,7 +134,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Records the estimate of the next WITH query. They are planned in the order of their ids.
+    /// Records the row estimate of a WITH query that was just planned. WITH queries must be planned
+    /// in the order of their ids.
     pub(super) fn record_cte(&mut self, plan: &Plan) {
         self.cte_rows.push(plan.estimate.rows);
     }
@@ -241,7 +243,8 @@ impl<'a> Planner<'a> {
         conditions: Vec<Expr>,
         need: &Need,
     ) -> SqlResult<Physical> {
-        // Conditions directly above inner joins take part in their planning.
+        // If the input is an inner join, add the filter's conditions to the join's, so that join
+        // planning can use them.
         let mut inner = need.clone().with(&conditions);
         let input = match input {
             Logical::Join(mut join)
@@ -551,7 +554,8 @@ impl<'a> Planner<'a> {
         Ok(self.physical(operator, layout, estimate, presorted.keys))
     }
 
-    /// The part of this order that the input already has.
+    /// Determines how many of the leading sort `keys` the input is already ordered by. Constant and
+    /// duplicate keys are dropped first.
     pub(super) fn presorted(&self, input: &Physical, keys: &[SortKey]) -> Presorted {
         let mut unique: Vec<SortKey> = Vec::with_capacity(keys.len());
         for key in keys {
@@ -596,7 +600,8 @@ fn simplify_conjunction(terms: &mut Vec<Expr>) {
     disjunctions::factor(terms);
 }
 
-/// The estimated rows of set-returning calls that run side by side.
+/// The estimated number of rows that several set-returning calls yield when they are evaluated in
+/// lockstep, as in a select list or ROWS FROM.
 pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::SetCall>) -> f64 {
     calls
         .map(|call| {

@@ -43,7 +43,8 @@ pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
     }
 }
 
-/// Removes the projections of a tree, if one of them may fail, and returns them from the top down.
+/// If a projection at the top of the tree may raise an error, removes the projections at the top
+/// and returns their items, outermost first.
 pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<Items> {
     projections(node, subqueries);
     let mut detached = Vec::new();
@@ -110,13 +111,15 @@ fn is_filtered_by_subquery(mut node: &Logical) -> bool {
 
 struct Lift<'a> {
     subqueries: &'a mut [Option<Subquery>],
-    /// The lifted projections, from the top down.
+    /// The projections that were removed from the inputs to be placed above the join or filter,
+    /// outermost first.
     lifted: Vec<Items>,
 }
 
 impl Lift<'_> {
-    /// Lifts the movable items out of the projections at the top of `side`, and inlines them into
-    /// `conditions`. The `pinned` columns must stay where they are.
+    /// Removes from the projections at the top of `side` the items that can be computed later, adds
+    /// them to `self.lifted`, and replaces their uses in `conditions` with their expressions. The
+    /// `pinned` columns stay where they are.
     fn take(
         &mut self,
         side: &mut Logical,
@@ -135,11 +138,12 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
-                // The value may fail for rows that an EXISTS or IN removes. In a join condition, it
-                // could be evaluated before they are removed.
+                // Keep a value that may raise an error for rows that an EXISTS or IN removes, if a
+                // condition uses it. Inlined into that condition, it could be evaluated before
+                // those rows are removed.
                 || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
-                // The value's subquery would run twice: in the condition and in the lifted
-                // projection.
+                // Also keep a value with a subquery if a condition uses it. The subquery would
+                // otherwise run twice: in the condition, and in the projection that is moved up.
                 || walk::has_subplan(&value) && is_tested();
             if stays {
                 walk::columns(&value, &mut |used| pinned.push(used));
@@ -166,7 +170,8 @@ fn is_strict(value: &Expr) -> bool {
         Expr::Call(call) => !call.function.strict,
         Expr::Cast(cast) => !cast.path.is_strict(),
         Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } => false,
-        // Anything else stays below the join.
+        // Any other kind of expression counts as not strict, so it is not moved above an outer
+        // join.
         _ => true,
     })
 }

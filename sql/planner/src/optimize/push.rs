@@ -12,7 +12,8 @@ use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
 use crate::plan::{JoinKind, SetKind};
 use crate::walk::{self, all_columns};
 
-/// Pushes conditions as far down as is equivalent. `conditions` apply to the output of `node`.
+/// Applies `conditions` to the output of `node`, and moves them and the tree's own conditions as
+/// far down as is possible without changing the result.
 pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
     limits::check();
     match node {
@@ -59,7 +60,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             limit.input = push(limit.input, Vec::new());
             Logical::Limit(limit).filtered(conditions)
         }
-        // As in PostgreSQL, the rows that an outer condition rejects are not locked.
+        // Push conditions below the locking node, so that, as in PostgreSQL, the rows that an outer
+        // condition rejects are not locked.
         Logical::Lock { input, tables } => {
             let (through, above) = split(conditions, |term| !has_subplan_over_rows(term));
             Logical::Lock { input: Box::new(push(*input, through)), tables }.filtered(above)
@@ -76,7 +78,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
     }
 }
 
-/// The conditions that are not volatile and that `may_pass` a node, and those that stay above it.
+/// Splits the conditions into those that can be pushed below a node and those that must stay above
+/// it. A condition can be pushed if it is not volatile and `may_pass` accepts it.
 fn split(conditions: Vec<Expr>, may_pass: impl Fn(&Expr) -> bool) -> (Vec<Expr>, Vec<Expr>) {
     conditions.into_iter().partition(|term| !walk::is_volatile(term) && may_pass(term))
 }
@@ -89,8 +92,8 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
-/// scan, unless it may serve as an index key. A later condition that may fail stays above the scan
-/// too, if the subquery could be guarding it.
+/// scan, unless it may serve as an index key. A later condition that may raise an error stays above
+/// the scan too, if the subquery's condition could be what excludes the failing rows.
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -121,7 +124,8 @@ fn push_through_projection(
     };
     let (through, above) = split(conditions, |term| all_columns(term, &may_inline));
     let mut through = through.into_iter().map(|term| substituted(term, &items)).collect();
-    // `flag = true` may have become `(a = 1) = true`.
+    // Normalize again after substituting the projection's expressions: `flag = true` may have
+    // become `(a = 1) = true`.
     booleans::normalize_terms(&mut through);
     Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
 }
@@ -154,8 +158,8 @@ fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Exp
     Logical::SetOperation(operation).filtered(above)
 }
 
-/// Whether the term's subqueries can be evaluated before the table is read, and the table has an
-/// index that could use them.
+/// Whether the condition might be used in an index search of the table. The table must have an
+/// index, and all subqueries of the condition must be computable before the table is read.
 fn may_be_index_key(term: &Expr, table: &Table) -> bool {
     let is_late = |part: &Expr| matches!(part, Expr::SubPlan(_)) && !is_known(part, table);
     !table.relation.is_virtual() && !table.relation.indexes.is_empty() && !walk::any(term, &is_late)
@@ -228,7 +232,9 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
     let rejects = |side: &Logical, terms: &[Expr]| {
         terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
     };
-    // A condition that rejects the null-extended rows of a side reduces the outer join.
+    // If a condition above the join rejects the rows in which one side is NULL-extended, that side
+    // need not be nullable: LEFT and RIGHT joins become inner joins, and a FULL join becomes
+    // one-sided.
     if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(&right, &conditions) {
         kind = if kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
     }
@@ -284,7 +290,8 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
                     stay.push(term);
                 }
             }
-            // A correlated subquery costs more per row than the join, so the join filters first.
+            // Keep a condition with a correlated subquery above the join. The subquery costs more
+            // per row than the join does, so the join should remove rows first.
             JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti
                 if walk::has_correlated_subplan(&term) =>
             {
@@ -312,7 +319,8 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
     Logical::Join(Box::new(Join { kind, left, right, on: stay })).filtered(above)
 }
 
-/// Whether the condition is not true whenever all columns of the set are NULL.
+/// Whether the condition cannot be true for a row in which all the columns selected by `of` are
+/// NULL.
 fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     limits::check();
     match term {
@@ -327,7 +335,7 @@ fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     }
 }
 
-/// Whether the value is NULL whenever all columns of the set are.
+/// Whether the expression is NULL whenever all the columns selected by `of` are NULL.
 pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     limits::check();
     match expr {
@@ -343,7 +351,8 @@ pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
             terms.iter().all(|term| becomes_null(term, of))
         }
-        // ANY is not listed: over an empty array it is false, not NULL.
+        // `x op ANY (array)` belongs to this default case: over an empty array it is false even if
+        // `x` is NULL.
         _ => false,
     }
 }

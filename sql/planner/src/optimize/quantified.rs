@@ -1,8 +1,8 @@
 //! Reduces an inequality with `ANY (array)` to a single bound, for index searches and pruning.
 //!
 //! `x < ANY (array)` is TRUE exactly where `x` is below the greatest element that is not NULL.
-//! Without such an element the bound is NULL, which matches nothing. The two forms differ in FALSE
-//! and NULL, so the bound never replaces the condition itself.
+//! Without such an element the bound is NULL, which matches nothing. Where they are not TRUE, one
+//! form may be FALSE and the other NULL, so the bound never replaces the condition itself.
 
 use functions::TypeCatalog;
 use functions::type_catalog::element_type;

@@ -1,9 +1,9 @@
-//! Row goals: the cost of reading only the first rows of an input, for a LIMIT, an EXISTS or a
-//! cursor.
+//! Row goals. A *row goal* is the number of rows that a LIMIT, an EXISTS or a cursor is expected to
+//! read. This module estimates the cost of producing only those first rows.
 //!
-//! A goal passes down the tree in [`super::physical::Need::limit`], scaled by what each node drops
-//! or multiplies. These estimates are made on the logical tree, so that a choice between plans does
-//! not have to build each of them.
+//! A goal passes down the tree in [`super::physical::Need::limit`], scaled by the factor by which
+//! each node reduces or multiplies its rows. These estimates are made on the logical tree, so that
+//! a choice between plans does not have to build each of them.
 
 use super::access::{Access, access_paths};
 use super::cost::{DISABLED, Settings};
@@ -17,7 +17,8 @@ use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
 use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
 use crate::walk;
 
-/// The largest row goal of a cursor. A client waits only for the first rows, however many follow.
+/// The most rows that a cursor's plan is optimized to return quickly. A client waits only for the
+/// first rows, however many follow.
 const CURSOR_ROWS_MAX: f64 = 1_000.0;
 
 pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64> {
@@ -26,8 +27,9 @@ pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64>
     (fraction < 1.0).then(|| (size(planner, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
 }
 
-/// Converts a row goal from the output of a grouping node to its input: the number of input rows
-/// needed to produce `goal` groups of these keys.
+/// Converts a row goal (the number of rows that the parent will read) from the output of a grouping
+/// node to its input. Returns the number of input rows needed to produce `goal` groups of these
+/// keys.
 pub(super) fn goal_before_grouping<'e>(
     planner: &Planner<'_>,
     goal: Option<f64>,
@@ -131,8 +133,8 @@ pub(super) fn first_rows_cost(
     }
 }
 
-/// Assumes that the inner side can be searched by an index, unless reading all of it costs
-/// less.
+/// The cost of producing the first `fraction` of a join's rows in `order`. It assumes that the
+/// inner side can be searched by an index, unless reading all of it costs less.
 fn first_rows_of_join(
     planner: &Planner<'_>,
     join: &Join,
@@ -161,7 +163,8 @@ fn first_rows_of_join(
     }
 }
 
-/// The cost for a Merge Append. An input that lacks the order is sorted in full.
+/// The cost of producing the first `fraction` of a UNION ALL's rows in `order`, by a Merge Append.
+/// An input that does not have that order must be sorted in full.
 fn first_rows_of_union(
     planner: &Planner<'_>,
     operation: &SetOperation,
@@ -204,8 +207,8 @@ pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     accesses.retain(|_| dropped.next() == Some(false));
 }
 
-/// The [`grouping_order`] of an aggregation, over its input's columns; `None` for grouping sets and
-/// without keys.
+/// The sort order that makes the groups of an aggregation adjacent, over its input's columns (see
+/// [`grouping_order`]). Returns `None` if the aggregation has grouping sets or no keys.
 pub fn input_order(
     planner: &Planner<'_>,
     aggregation: &Aggregation,
@@ -227,7 +230,8 @@ pub fn mapped(order: &[SortKey], map: impl Fn(Expr) -> Expr) -> Vec<SortKey> {
     order.iter().map(|key| SortKey { expression: map(key.expression.clone()), ..*key }).collect()
 }
 
-/// Whether the table's filter fixes the column to NULL or to a value from outside the table.
+/// Whether `expr` is a column that has one value throughout a scan of the table, because the filter
+/// requires it to be NULL or to equal a value from outside the table.
 pub fn is_fixed(expr: &Expr, table: &Table) -> bool {
     let Some(id) = as_column(expr) else { return false };
     let is_outside =

@@ -1,5 +1,5 @@
-//! Searches a table for each row of a join's other side by conditions that are not equalities: an
-//! OR over several indexes, a range, or an operator of an inverted index.
+//! Plans joins that search a table once for each row of the other side, when the join conditions
+//! are not equalities: an OR over several indexes, a range, or an operator of an inverted index.
 
 use super::access::access_paths;
 use super::join_keys::{ParameterizedSide, RESTART_COST};
@@ -13,7 +13,8 @@ fn is_own(table: &Table, id: ColumnId) -> bool {
     (table.first..table.end()).contains(&id)
 }
 
-/// Whether a join's term may become a condition of the table's scan.
+/// Whether a join condition may be used to search `table` for each row of the other side. It must
+/// refer to both sides, and must not be an equality.
 pub fn is_search_term(term: &Expr, table: &Table) -> bool {
     !matches!(comparison(term), Some((_, Comparison::Equal, _)))
         && !walk::all_columns(term, &|id| is_own(table, id))
@@ -36,7 +37,8 @@ fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> us
     term
 }
 
-/// The cost of one search by these terms; `None` if no index uses any of them.
+/// The cost of one index search of the table by these conditions. Returns `None` if no index can
+/// use any of them.
 pub(super) fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Option<f64> {
     if terms.is_empty() || table.relation.is_virtual() {
         return None;

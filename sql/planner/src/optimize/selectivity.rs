@@ -19,8 +19,8 @@ pub const BETWEEN: f64 = 0.005;
 pub const LIKE: f64 = 0.05;
 pub const CONTAINS: f64 = 0.005;
 pub const MATCHES: f64 = 0.01;
-/// A range that the statistics show as empty is assumed to have `LEAST_SHARE` of the rows, but at
-/// most `LEAST_ROWS`.
+/// If the statistics show no rows in a range, the planner assumes that it holds the fraction
+/// `LEAST_SHARE` of the table's rows, but at most `LEAST_ROWS` rows.
 const LEAST_SHARE: f64 = 0.0001;
 const LEAST_ROWS: f64 = 10.0;
 /// The least correlation between row order and value order at which a column counts as filled from
@@ -131,15 +131,15 @@ impl Estimator<'_> {
         stable_values::present_value(expr, self.catalog.evaluation())
     }
 
-    /// The rows of the column's table that ANALYZE counted, if there were any, and those added
-    /// since.
+    /// Two row counts of the column's table: the rows that ANALYZE counted, and the rows added
+    /// since. Returns `None` if the table was not analyzed or was empty then.
     fn analyzed_and_added(&self, id: ColumnId) -> Option<(f64, f64)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
         let analyzed = self.catalog.statistics(facts.table)?.rows;
         (analyzed > 0.0).then(|| (analyzed, self.catalog.added_rows(facts.table, analyzed)))
     }
 
-    /// The least share of the rows that a range of the column is taken to have.
+    /// The minimum selectivity that is assumed for a range condition on the column.
     fn least_share(&self, id: ColumnId) -> f64 {
         self.table_rows(id).map_or(LEAST_SHARE, |rows| LEAST_SHARE.min(LEAST_ROWS / rows))
     }
@@ -207,7 +207,8 @@ impl Estimator<'_> {
         if self.unique(id) {
             return (1.0 / self.rows.max(1.0)).min(1.0);
         }
-        // A relative n-distinct refers to the whole table, not to the rows of this input.
+        // Estimate from the statistics of the whole table, even if this input has fewer rows: an
+        // n-distinct that is stored as a fraction is relative to the table's size.
         let distinct = self.distinct(id);
         let known = self.column(id, |column| equal_fraction(column, distinct, value));
         known.unwrap_or_else(|| (1.0 / self.distinct(id)).max(1.0 / self.rows.max(1.0)).min(1.0))
@@ -469,7 +470,7 @@ impl Estimator<'_> {
     /// a range.
     pub fn independent<'e>(&self, terms: impl Iterator<Item = &'e Expr>) -> f64 {
         let mut product = 1.0;
-        // Per column the fractions that its lower and its upper bounds keep.
+        // For each column, the selectivities of its lower bound and of its upper bound.
         let mut bounds: Vec<(ColumnId, Option<f64>, Option<f64>)> = Vec::new();
         for term in terms {
             let this = self.of(term);
@@ -495,7 +496,9 @@ impl Estimator<'_> {
                     BETWEEN
                 }
                 (Some(low), Some(high)) => {
-                    // Each bound excludes the NULLs, so they were subtracted twice.
+                    // Combine the selectivities of the lower and the upper bound. Each of them
+                    // excludes the NULLs, so `low + high - 1` subtracts the NULLs twice; add them
+                    // back once.
                     (low + high - 1.0 + self.nulls(id)).max(self.least_share(id))
                 }
                 (low, high) => low.or(high).unwrap_or(1.0),
@@ -508,8 +511,9 @@ impl Estimator<'_> {
 /// The selectivity of an equality with a constant, or with a value known only at run time (`None`).
 fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum>) -> f64 {
     let Some(value) = value else {
-        // Use the average over all values. The estimate for an uncommon value would be 0 if all
-        // values are common, and the plan would then expect no rows.
+        // The value is not known, so use the average frequency of all values. Treating it as an
+        // uncommon value would give 0 if all values are in the most common list, and the plan would
+        // then expect no rows.
         return ((1.0 - column.null_fraction) / distinct.max(1.0)).clamp(0.0, 1.0);
     };
     let mut common = 0.0;
@@ -543,7 +547,7 @@ pub fn same_padded(left: &Datum, right: &Datum) -> bool {
     }
 }
 
-/// The column that a comparison bounds, and whether from below.
+/// If the term compares a column with a bound, returns the column and whether it is a lower bound.
 fn bound_of(term: &Expr) -> Option<(ColumnId, bool)> {
     let (left, kind, right) = comparison_or_negation(term)?;
     let (id, kind) = match (as_column(left), as_column(right)) {
@@ -623,15 +627,15 @@ mod tests {
     }
 
     #[test]
-    fn parameter_equality_uses_average_frequency() {
+    fn selectivity_of_equality_with_a_parameter_is_the_average_frequency() {
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
         let four = [1, 2, 3, 4].map(|value| (Datum::Int4(value), 0.2)).to_vec();
-        // All values are common ones.
+        // The list of most common values holds all values of the column.
         let whole = column(4.0, four);
         near(equal_fraction(&whole, 4.0, None), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(3))), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(9))), 0.0);
-        // One value is common, and many are not.
+        // The statistics list one most common value; the many other values are not listed.
         let mixed = column(-0.5, vec![(Datum::Int4(1), 0.3)]);
         near(equal_fraction(&mixed, 500.0, None), 0.8 / 500.0);
         near(equal_fraction(&mixed, 500.0, Some(&Datum::Int4(9))), 0.5 / 499.0);

@@ -1,5 +1,5 @@
-//! `key IN (SELECT …)` with a small subquery: looks up its distinct values instead of scanning the
-//! table.
+//! Plans `key IN (SELECT …)` with a small subquery as index lookups of the subquery's distinct
+//! values, instead of a scan of the outer table.
 
 use types::SqlResult;
 
@@ -89,9 +89,9 @@ fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64>
     Some(first_rows_cost(planner, &join.left, &need.order, fraction)? + lookups)
 }
 
-/// Returns the subquery's column in an equality term. The equality must agree with the one that
-/// DISTINCT uses for that column, so that each left row matches at most one distinct value, and no
-/// match is lost.
+/// Returns the subquery's column in an equality condition of a semi-join. The equality must agree
+/// with the one that DISTINCT uses for that column, so that each left row matches at most one
+/// distinct value, and no match is lost.
 fn right_key(term: &Expr, join: &Join) -> Option<ColumnId> {
     equal_sides(term, &join.left, &join.right)?;
     Family::of_comparison(term)?;

@@ -74,7 +74,8 @@ fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
                 false => best,
             })
         }
-        // An unknown value is safe: the estimate falls back to a default.
+        // Other expressions are not evaluated. Returning `None` is safe: the estimate falls back to
+        // a default.
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! EXISTS and IN as semi-joins and anti-joins.
+//! Rewrites EXISTS and IN subqueries as semi-joins and anti-joins.
 //!
 //! A subquery stays in [`Columns::subqueries`] when it becomes a join, because another copy of its
 //! expression may still run it.
@@ -18,7 +18,8 @@ use crate::{tree, walk};
 /// Turns subqueries into joins, bottom-up: EXISTS and IN in filters, and correlated aggregates in
 /// filters and select lists.
 pub fn flatten(node: &mut Logical, columns: &mut Columns) {
-    // Each join adds a level to the tree.
+    // Each subquery that becomes a join adds a level to the tree. With too many subqueries, convert
+    // none, so that the tree does not get too high.
     if columns.subqueries.len() > crate::bind::MAXIMUM_HEIGHT {
         return;
     }
@@ -127,8 +128,9 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
-    // In an IN subquery, and in an EXISTS with LIMIT or DISTINCT, the correlation guards the other
-    // conditions: they must not raise an error for a row that the correlation excludes.
+    // In an IN subquery, and in an EXISTS with LIMIT or DISTINCT, the conditions that refer to the
+    // outer query must take effect first: the other conditions must not raise an error for a row
+    // that those conditions exclude.
     let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
@@ -152,7 +154,7 @@ fn as_join(
             return None;
         }
     } else if is_exists {
-        // Uncorrelated EXISTS is computed once.
+        // Do not turn an uncorrelated EXISTS into a join: as a subquery it is computed only once.
         return None;
     }
     // The subquery is now an input of a join, so the subqueries nested in it can become joins too.
@@ -164,7 +166,8 @@ fn as_join(
     Some((kind, input, on))
 }
 
-/// DISTINCT, ORDER BY and a LIMIT of at least one row do not change whether there is a row.
+/// Strips DISTINCT, ORDER BY and a LIMIT of at least one row from an EXISTS subquery. None of them
+/// changes whether it has a row.
 fn any_rows(subquery: Logical) -> Logical {
     match subquery {
         Logical::Limit(limit)
@@ -182,9 +185,10 @@ fn is_positive(count: &Expr) -> bool {
     matches!(unwidened(count), Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
 }
 
-/// Returns the join conditions for a correlated IN whose comparisons are `tests`. Conditions that
-/// may fail must be evaluated only for the rows that the correlation selects. They are wrapped in a
-/// CASE, which keeps them from becoming hash keys or filters of the inner table.
+/// Returns the join conditions for a correlated IN subquery whose comparisons are `tests`.
+/// Conditions that may raise an error must be evaluated only for the rows that match the outer row.
+/// They are wrapped in a CASE, which keeps them from becoming hash keys or filters of the inner
+/// table.
 fn correlated_in(
     input: &mut Logical,
     mut tests: Vec<Expr>,
@@ -197,8 +201,9 @@ fn correlated_in(
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
-    // A test that can fail only by integer overflow stays usable as a hash key. Without that key,
-    // the join would be quadratic in the number of rows that share a correlation value.
+    // Move the comparisons that may raise an error to `fallible`, except those that can fail only
+    // by integer overflow. These stay usable as hash keys; without them, the join would be
+    // quadratic in the number of rows that share a correlation value.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
         tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
@@ -213,8 +218,8 @@ fn correlated_in(
     on
 }
 
-/// A condition that may fail, other than an equality that a join within the subquery could need as
-/// its key.
+/// Whether the condition may raise an error. An equality between two expressions over columns does
+/// not count, because a join within the subquery could need it as its key.
 pub fn is_fallible_filter(term: &Expr) -> bool {
     let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
     may_fail(term)
@@ -238,8 +243,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
             node.expressions_mut(&mut |expr| found = found || may_fail(expr));
             found || node.inputs_mut().into_iter().any(may_fail_within)
         }
-        // These nodes are computed in full whether or not the subquery becomes a join, unless they
-        // have LATERAL references.
+        // These nodes need no inspection: they are computed in full whether or not the subquery
+        // becomes a join, unless they have LATERAL references.
         Logical::Values { .. }
         | Logical::Function { .. }
         | Logical::Cte { .. }
@@ -298,7 +303,8 @@ pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     }
 }
 
-/// Takes the `wanted` conditions out of filters and inner joins, the lower ones first.
+/// Moves the conditions for which `wanted` is true from the tree's filters and inner joins to
+/// `taken`. Conditions that are lower in the tree come first.
 pub fn extract(node: &mut Logical, wanted: &dyn Fn(&Expr) -> bool, taken: &mut Vec<Expr>) {
     limits::check();
     match node {

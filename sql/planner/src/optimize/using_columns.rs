@@ -38,7 +38,8 @@ pub fn side_filters(condition: &Expr, on: &[Expr], sides: [&Logical; 2]) -> Opti
     })
 }
 
-/// The outermost, leftmost COALESCE of columns.
+/// Finds the first COALESCE in `expr` that refers to a column, searching from the outside in and
+/// from left to right.
 fn first_coalesce(expr: &Expr) -> Option<&Expr> {
     if matches!(expr, Expr::Coalesce { .. }) && !walk::all_columns(expr, &|_| false) {
         return Some(expr);
@@ -48,7 +49,8 @@ fn first_coalesce(expr: &Expr) -> Option<&Expr> {
     found
 }
 
-/// The family in which a join term equates the two keys.
+/// If the join condition is an equality of `left` and `right`, returns the type family in which it
+/// compares them.
 fn equated_family(term: &Expr, [left, right]: [&Expr; 2]) -> Option<Family> {
     let (a, Comparison::Equal, b) = comparison(term)? else { return None };
     let is = |operand: &Expr, key: &Expr| {
@@ -58,8 +60,9 @@ fn equated_family(term: &Expr, [left, right]: [&Expr; 2]) -> Option<Family> {
         .filter(|_| is(a, left) && is(b, right) || is(a, right) && is(b, left))
 }
 
-/// Whether the condition only compares `key`, as a value of `family`, with values that are the same
-/// for all rows. Such a condition has one result for equal keys, and no key makes it fail.
+/// Whether the condition does nothing but compare `key`, as a value of type family `family`, with
+/// values that are the same for all rows. Such a condition gives the same result for equal keys,
+/// and raises no error for any key.
 fn only_compares(condition: &Expr, key: &Expr, family: Family) -> bool {
     limits::check();
     let is_key = |operand: &Expr| walk::same(unwidened(stripped(operand)), key);
@@ -88,7 +91,8 @@ fn only_compares(condition: &Expr, key: &Expr, family: Family) -> bool {
             is_key(left) && is_value(right) && compares(&call.function, 0)
                 || is_key(right) && is_value(left) && compares(&call.function, 1)
         }),
-        // Any other condition is evaluated only above the join.
+        // Any other kind of condition is not copied to the join's inputs, and is evaluated only
+        // above the join.
         _ => false,
     }
 }

@@ -27,8 +27,8 @@ pub(super) fn plan_window(
     if calls.is_empty() {
         return planner.plan(input, need);
     }
-    // Partitions may come in any order, so under a row goal they are sorted in the order that
-    // the parent wants.
+    // Window partitions may be processed in any order. If the parent reads only the first rows
+    // (`need.limit`), sort the partitions in the order that the parent wants.
     let mut keys: Vec<SortKey> = match need.limit {
         Some(_) => {
             grouping_order(&partition, &need.order).0.into_iter().map(|(_, key)| key).collect()
@@ -47,7 +47,8 @@ pub(super) fn plan_window(
     inner.order.clone_from(&keys);
     inner.limit = match lookahead(calls.iter().map(|(_, call)| call)) {
         Some(_) => need.goal_in(&keys),
-        // Without a bounded lookahead, the last partition that is needed is read to its end.
+        // The window functions may look ahead to the end of a partition. So add one average
+        // partition to the number of input rows that will be read.
         None => need.goal_in(&keys).map(|goal| {
             let rows = size(planner, &input).0;
             goal + rows / planner.estimator(rows).groups(partition.iter())
@@ -82,7 +83,7 @@ pub(super) fn plan_window(
     Ok(planner.physical(operator, layout, estimate, kept))
 }
 
-/// How the value of a window function grows along its partition.
+/// How the value of a window function increases from row to row within a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Growth {
     /// The value is at least the row number, as for `row_number` and a running `count(*)`.
@@ -110,7 +111,8 @@ fn growth(call: &WindowCall) -> Option<Growth> {
 struct RunCondition<'e> {
     column: &'e Expr,
     growth: Growth,
-    /// A `bigint` that is neither NULL nor negative.
+    /// The upper bound on the function's value: a `bigint` expression that is neither NULL nor
+    /// negative.
     bound: Expr,
 }
 
@@ -134,11 +136,13 @@ fn run_condition<'e>(term: &'e Expr, calls: &[(ColumnId, WindowCall)]) -> Option
     )
 }
 
-/// Puts a limit on a window without partitions if one of the conditions above it is a run
-/// condition. The conditions still filter the rows within the limit.
+/// If a condition bounds a window function, as `rank() <= n` does, and the window has no PARTITION
+/// BY, adds a limit so that the window stops early. The conditions must still be applied to the
+/// rows within that limit.
 pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     let Logical::Window { partition, calls, .. } = &window else { return window };
-    // A volatile condition is evaluated for every row.
+    // Do not stop the window early if it has partitions, or if a condition is volatile and so must
+    // be evaluated for every row.
     if !partition.is_empty() || conditions.iter().any(walk::is_volatile) {
         return window;
     }

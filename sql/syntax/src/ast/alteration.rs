@@ -64,7 +64,7 @@ pub enum ObjectReference {
         arguments: Option<Vec<FunctionParameter>>,
         star: bool,
     },
-    /// `OPERATOR op (left, right)`; NONE is `None`.
+    /// `OPERATOR op (left, right)`. An operand type written as NONE is `None`.
     Operator {
         name: ObjectName,
         left: Option<TypeName>,
@@ -98,11 +98,12 @@ pub enum ObjectReference {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlterTable {
-    /// Table, Index, View, MaterializedView, Sequence, Type (composite) or ForeignTable.
+    /// The kind of object that the statement names: Table, Index, View, MaterializedView, Sequence,
+    /// Type (composite) or ForeignTable.
     pub object_type: ObjectType,
     pub relation: RelationName,
     pub if_exists: bool,
-    /// DSQL's `ALTER TABLE ASYNC`.
+    /// `ALTER TABLE ASYNC`, as in Aurora DSQL.
     pub asynchronous: bool,
     pub actions: Vec<AlterTableAction>,
     pub location: Location,
@@ -210,7 +211,7 @@ pub enum AlterColumnAction {
         collation: Option<ObjectName>,
         using: Option<Expr>,
     },
-    /// `-1` or DEFAULT is `None`.
+    /// `SET STATISTICS n`. `None` stands for `-1` or DEFAULT.
     SetStatistics(Option<i32>),
     SetStorage(String),
     SetCompression(String),
@@ -301,7 +302,7 @@ pub struct AlterRole {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlterRoleSetting {
-    /// `None` is ALL.
+    /// The role whose setting changes. `None` stands for `ALTER ROLE ALL`.
     pub role: Option<RoleName>,
     pub database: Option<String>,
     pub setting: SetVariable,
@@ -399,7 +400,7 @@ pub struct ReassignOwned {
 pub struct Comment {
     pub object_type: ObjectType,
     pub object: ObjectReference,
-    /// `None` is NULL: no comment.
+    /// The comment's text. `None` stands for `IS NULL`, which removes the comment.
     pub text: Option<String>,
     pub location: Location,
 }
@@ -415,7 +416,7 @@ pub struct SecurityLabel {
 /// A privilege with the columns it is limited to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Privilege {
-    /// Lower case; `None` is ALL.
+    /// The privilege's name in lower case. `None` stands for ALL.
     pub name: Option<String>,
     pub columns: Vec<String>,
 }
@@ -424,7 +425,7 @@ pub struct Privilege {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Grant {
     pub is_grant: bool,
-    /// Empty is ALL PRIVILEGES.
+    /// The listed privileges. An empty list means ALL PRIVILEGES.
     pub privileges: Vec<Privilege>,
     pub object_type: ObjectType,
     pub target: GrantTarget,

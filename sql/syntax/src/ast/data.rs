@@ -7,7 +7,7 @@ pub struct Insert {
     pub with: Option<With>,
     pub table: ObjectName,
     pub alias: Option<String>,
-    /// Empty: all columns in order.
+    /// The target columns. If the list is empty, the values go to all columns in table order.
     pub columns: Vec<TargetColumn>,
     pub overriding: Overriding,
     pub source: InsertSource,
@@ -16,7 +16,7 @@ pub struct Insert {
     pub location: Location,
 }
 
-/// A column to be assigned, with `a[1]` or `a.b` parts.
+/// A column to be assigned, possibly with subscripts or fields, as in `a[1]` or `a.b`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TargetColumn {
     pub name: String,
@@ -66,7 +66,7 @@ pub struct Returning {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Assignment {
-    /// `a = expr`.
+    /// An assignment to one column: `a = expr`.
     Column { target: TargetColumn, value: Expr },
     /// `(a, b) = source`: a row constructor, or a subquery with as many columns.
     Columns { targets: Vec<TargetColumn>, source: Expr, location: Location },

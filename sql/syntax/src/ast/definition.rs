@@ -24,7 +24,7 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     pub elements: Vec<TableElement>,
     pub inherits: Vec<ObjectName>,
-    /// `OF type`.
+    /// The composite type of a typed table, `CREATE TABLE t OF type`.
     pub of_type: Option<TypeName>,
     /// `PARTITION OF parent FOR VALUES ...`.
     pub partition_of: Option<(ObjectName, PartitionBound)>,
@@ -55,7 +55,7 @@ pub struct LikeClause {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ColumnDefinition {
     pub name: String,
-    /// `None` only for columns of typed tables and partitions.
+    /// The column's type. It is `None` only for columns of typed tables and partitions.
     pub type_name: Option<TypeName>,
     pub collation: Option<ObjectName>,
     pub storage: Option<String>,
@@ -130,7 +130,7 @@ pub struct ExcludeConstraint {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ForeignKey {
-    /// Empty for a column constraint.
+    /// The referencing columns. The list is empty if the key is written as a column constraint.
     pub columns: Vec<String>,
     pub table: ObjectName,
     /// If empty, the foreign key references the primary key.
@@ -138,7 +138,7 @@ pub struct ForeignKey {
     pub match_type: ForeignKeyMatch,
     pub on_delete: ReferentialAction,
     pub on_update: ReferentialAction,
-    /// `ON DELETE SET NULL (columns)`.
+    /// The column list of `ON DELETE SET NULL (columns)`.
     pub on_delete_columns: Vec<String>,
 }
 
@@ -162,7 +162,7 @@ pub enum ReferentialAction {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionBy {
-    /// `range`, `list` or `hash`, lower case.
+    /// The partitioning strategy in lower case: `range`, `list` or `hash`.
     pub strategy: String,
     pub elements: Vec<IndexElement>,
     pub location: Location,
@@ -235,7 +235,7 @@ pub enum IndexBuild {
     #[default]
     Blocking,
     Concurrently,
-    /// DSQL's `ASYNC`: a background job.
+    /// `CREATE INDEX ASYNC`, as in Aurora DSQL: a background job builds the index.
     Async,
 }
 
@@ -290,7 +290,7 @@ pub struct AlterSequence {
 pub enum SequenceOption {
     As(TypeName),
     Increment(String),
-    /// `None` is NO MINVALUE.
+    /// `MINVALUE n`, or `NO MINVALUE` if `None`.
     MinValue(Option<String>),
     MaxValue(Option<String>),
     Start(String),
@@ -391,7 +391,7 @@ pub enum FunctionOption {
     Language(String),
     Transform(Vec<TypeName>),
     Window,
-    /// `immutable`, `stable`, `volatile`.
+    /// The volatility keyword: `immutable`, `stable` or `volatile`.
     Volatility(String),
     /// True for STRICT or RETURNS NULL ON NULL INPUT; false for CALLED ON NULL INPUT.
     Strict(bool),
@@ -406,7 +406,7 @@ pub enum FunctionOption {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlterFunction {
-    /// Function, procedure or routine.
+    /// Whether the statement says FUNCTION, PROCEDURE or ROUTINE.
     pub object_type: ObjectType,
     pub function: ObjectReference,
     pub options: Vec<FunctionOption>,
@@ -439,7 +439,8 @@ pub struct CreateTrigger {
     pub referenced_table: Option<ObjectName>,
     pub deferrable: bool,
     pub initially_deferred: bool,
-    /// `REFERENCING OLD TABLE AS x`: (is new, is table, name).
+    /// The transition relations, as in `REFERENCING OLD TABLE AS x`. Each entry tells whether it is
+    /// NEW rather than OLD, whether it is TABLE rather than ROW, and its name.
     pub transitions: Vec<(bool, bool, String)>,
     pub for_each_row: bool,
     pub when: Option<Expr>,
@@ -452,7 +453,7 @@ pub struct CreateTrigger {
 pub struct CreateRule {
     pub name: String,
     pub or_replace: bool,
-    /// `select`, `insert`, `update`, `delete`.
+    /// The command that the rule applies to: `select`, `insert`, `update` or `delete`.
     pub event: String,
     pub table: ObjectName,
     pub filter: Option<Expr>,
@@ -484,13 +485,13 @@ pub enum RoleOption {
     Replication(bool),
     BypassRowSecurity(bool),
     ConnectionLimit(i64),
-    /// `None` is PASSWORD NULL.
+    /// `PASSWORD 'text'`, or `PASSWORD NULL` if `None`.
     Password(Option<String>),
     ValidUntil(String),
     SystemId(String),
-    /// `IN ROLE`.
+    /// `IN ROLE names`: the roles of which the new role becomes a member.
     InRole(Vec<RoleName>),
-    /// `ROLE` or `USER`.
+    /// `ROLE names` or `USER names`: the roles that become members of the new role.
     Members(Vec<RoleName>),
     Admins(Vec<RoleName>),
 }
@@ -515,7 +516,7 @@ pub struct CreatePolicy {
     pub name: String,
     pub table: ObjectName,
     pub permissive: bool,
-    /// `all`, `select`, `insert`, `update`, `delete`.
+    /// The command that the policy applies to: `all`, `select`, `insert`, `update` or `delete`.
     pub command: String,
     pub roles: Vec<RoleName>,
     pub using: Option<Expr>,
@@ -556,7 +557,7 @@ pub struct CreateDefinition {
     /// aggregates.
     pub direct_arguments: Option<usize>,
     pub options: Vec<OptionItem>,
-    /// `CREATE COLLATION c FROM d`.
+    /// The collation to copy, in `CREATE COLLATION c FROM d`.
     pub from: Option<ObjectName>,
     pub location: Location,
 }

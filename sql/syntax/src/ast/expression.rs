@@ -7,9 +7,9 @@ use super::{Location, ObjectName, OrderBy, Query, TypeName};
 /// A scalar expression.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Expr {
-    /// `a`, `t.a`, `s.t.*`, `*`.
+    /// A column reference or star, such as `a`, `t.a`, `s.t.*` or `*`.
     ColumnRef(ColumnRef),
-    /// `$1`.
+    /// A parameter such as `$1`.
     Parameter {
         number: u32,
         location: Location,
@@ -19,12 +19,12 @@ pub enum Expr {
     TypeCast(Box<TypeCast>),
     /// Any operator, prefix (no left side) or infix.
     Operator(Box<OperatorExpr>),
-    /// At least two terms.
+    /// The AND of at least two terms.
     And(Vec<Expr>),
-    /// At least two terms.
+    /// The OR of at least two terms.
     Or(Vec<Expr>),
     Not(Box<Expr>),
-    /// `IS [NOT] NULL | TRUE | ...`.
+    /// A test such as `IS [NOT] NULL` or `IS [NOT] TRUE`.
     Is(Box<IsExpr>),
     /// `a IS [NOT] DISTINCT FROM b`.
     IsDistinct(Box<IsDistinctExpr>),
@@ -80,7 +80,8 @@ pub enum Expr {
     MergeAction {
         location: Location,
     },
-    /// `XMLELEMENT`, `XMLFOREST`, ...: parsed so that the error can be precise.
+    /// An XML construct such as `XMLELEMENT` or `XMLFOREST`. It is parsed only so that a precise
+    /// error can be reported for it.
     Xml(Box<XmlExpr>),
     /// `JSON_VALUE`, `JSON_OBJECT(k: v)`, ... of the SQL standard.
     Json(Box<JsonExpr>),
@@ -120,9 +121,9 @@ pub enum LiteralValue {
     /// fraction or exponent. May begin with `-`.
     Numeric(String),
     String(String),
-    /// `B'0101'`, digits only.
+    /// A bit string such as `B'0101'`. The string holds only the digits.
     BitString(String),
-    /// `X'1FF'`, digits only.
+    /// A hexadecimal bit string such as `X'1FF'`. The string holds only the digits.
     HexString(String),
     Boolean(bool),
     Null,
@@ -329,7 +330,8 @@ pub enum CallSyntax {
     /// `name(arguments)`.
     #[default]
     Ordinary,
-    /// `EXTRACT(f FROM x)`, `x AT TIME ZONE z`, ...: the name is in `pg_catalog`.
+    /// Special SQL syntax, such as `EXTRACT(f FROM x)` or `x AT TIME ZONE z`. The call's name is
+    /// that of the `pg_catalog` function that implements it.
     Sql,
 }
 
@@ -337,7 +339,7 @@ pub enum CallSyntax {
 pub struct FunctionCall {
     pub name: ObjectName,
     pub arguments: Vec<FunctionArgument>,
-    /// `count(*)`.
+    /// The argument is `*`, as in `count(*)`.
     pub star: bool,
     pub distinct: bool,
     /// The last argument is `VARIADIC`.
@@ -353,7 +355,7 @@ pub struct FunctionCall {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct FunctionArgument {
-    /// `name => value`.
+    /// The parameter name in the named notation `name => value`.
     pub name: Option<String>,
     pub value: Expr,
 }
@@ -380,7 +382,8 @@ pub struct WindowDefinition {
 pub struct WindowFrame {
     pub unit: FrameUnit,
     pub start: FrameBound,
-    /// `None`: only the start was written, the end is CURRENT ROW.
+    /// The end of the frame. `None` if only the start was written, which means that the end is
+    /// CURRENT ROW.
     pub end: Option<FrameBound>,
     pub exclusion: FrameExclusion,
 }
@@ -438,7 +441,7 @@ pub enum IndirectionStep {
         name: String,
         location: Location,
     },
-    /// `.*`.
+    /// The `.*` of `(value).*`, which selects all fields.
     Star {
         location: Location,
     },
@@ -462,7 +465,7 @@ pub struct XmlExpr {
     /// Lower-case keyword: `xmlelement`, `xmlconcat`, `xmlforest`, `xmlpi`, `xmlparse`,
     /// `xmlserialize`, `xmlroot`, `xmlexists`.
     pub function: String,
-    /// The `NAME x` part.
+    /// The name after the keyword NAME, as in `XMLELEMENT(NAME x)`.
     pub name: Option<String>,
     /// `XMLATTRIBUTES(...)`, or the fields of `XMLFOREST`.
     pub attributes: Vec<SelectItem>,
@@ -488,11 +491,12 @@ pub struct JsonExpr {
     /// `FORMAT JSON` after the returned type.
     pub returning_format: bool,
     pub returning_encoding: Option<String>,
-    /// Lower-case: `with wrapper`, `keep quotes`, `absent on null`, `with unique keys`, ...
+    /// The trailing keyword clauses in lower case, such as `with wrapper`, `keep quotes`, `absent
+    /// on null` and `with unique keys`.
     pub modifiers: Vec<String>,
     pub on_empty: Option<JsonBehavior>,
     pub on_error: Option<JsonBehavior>,
-    /// `JSON_ARRAY(SELECT ...)`.
+    /// The subquery of `JSON_ARRAY(SELECT ...)`.
     pub query: Option<Query>,
     pub order_by: Vec<OrderBy>,
     pub filter: Option<Expr>,

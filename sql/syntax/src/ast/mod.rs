@@ -66,12 +66,12 @@ pub struct OptionItem {
 /// The value of an [`OptionItem`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum OptionValue {
-    /// A bare word, folded.
+    /// An unquoted word, folded to lower case.
     Word(String),
     String(String),
     /// A number with its sign, as text.
     Number(String),
-    /// `*`.
+    /// An option whose value is `*`.
     Star,
     List(Vec<OptionValue>),
     /// A type with modifiers, array bounds or a qualified name.
@@ -121,7 +121,7 @@ impl Statement {
 /// Any SQL statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Statement {
-    // Data.
+    // Queries and statements that change rows.
     Query(Box<Query>),
     Insert(Box<Insert>),
     Update(Box<Update>),
@@ -129,7 +129,7 @@ pub enum Statement {
     Merge(Box<Merge>),
     Copy(Box<Copy>),
     Truncate(Truncate),
-    // Definitions.
+    // DDL statements.
     CreateTable(Box<CreateTable>),
     CreateTableAs(Box<CreateTableAs>),
     CreateView(Box<CreateView>),
@@ -182,10 +182,10 @@ pub enum Statement {
     SecurityLabel(SecurityLabel),
     Grant(Grant),
     GrantRole(GrantRole),
-    /// DSQL's `AWS IAM GRANT | REVOKE role TO | FROM 'arn'`.
+    /// `AWS IAM GRANT role TO 'arn'` or `AWS IAM REVOKE role FROM 'arn'`, as in Aurora DSQL.
     IamGrant(IamGrant),
     RefreshMaterializedView(RefreshMaterializedView),
-    // Transactions and session.
+    // Transaction control and session statements.
     Transaction(Transaction),
     Set(SetVariable),
     SetConstraints(SetConstraints),
@@ -193,17 +193,17 @@ pub enum Statement {
     Discard(DiscardTarget),
     Prepare(Box<Prepare>),
     Execute(Execute),
-    /// `None` is `DEALLOCATE ALL`.
+    /// `DEALLOCATE name`, or `DEALLOCATE ALL` if the name is `None`.
     Deallocate(Option<String>),
     Declare(Box<DeclareCursor>),
     Fetch(Fetch),
-    /// `None` is `CLOSE ALL`.
+    /// `CLOSE cursor`, or `CLOSE ALL` if the name is `None`.
     Close(Option<String>),
     Listen(String),
     Notify(Notify),
-    /// `None` is `UNLISTEN *`.
+    /// `UNLISTEN channel`, or `UNLISTEN *` if the channel is `None`.
     Unlisten(Option<String>),
-    // Utilities.
+    // Utility statements.
     Explain(Box<Explain>),
     Lock(LockTable),
     Vacuum(Vacuum),

@@ -16,7 +16,7 @@ pub struct Query {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum QueryBody {
-    /// Also `TABLE t`, which is `SELECT * FROM t`.
+    /// A SELECT. `TABLE t` is also parsed to this variant, as `SELECT * FROM t`.
     Select(Box<Select>),
     Values {
         rows: Vec<Vec<Expr>>,
@@ -77,7 +77,7 @@ pub enum SetOperator {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Select {
     pub distinct: Distinct,
-    /// May be empty: `SELECT FROM t`.
+    /// The select list. It may be empty, as in `SELECT FROM t`.
     pub items: Vec<SelectItem>,
     /// `SELECT ... INTO [TEMP | UNLOGGED] t`.
     pub into: Option<IntoTarget>,
@@ -99,7 +99,8 @@ pub enum Distinct {
     On(Vec<Expr>),
 }
 
-/// `expr [AS alias]`; a star is a [`Expr::ColumnRef`] with `star`, or an indirection to one.
+/// An item of a select list: `expr [AS alias]`. A `*` is represented as an [`Expr::ColumnRef`] with
+/// `star` set, or as an indirection that ends in a star.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SelectItem {
     pub expr: Expr,
@@ -116,7 +117,7 @@ pub struct IntoTarget {
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupItem {
     Expr(Expr),
-    /// `()`.
+    /// The empty grouping set, `()`.
     Empty {
         location: Location,
     },
@@ -167,7 +168,7 @@ pub enum NullsOrder {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Limit {
-    /// `None` is `LIMIT ALL`.
+    /// The row count. `None` stands for `LIMIT ALL`.
     pub count: Option<Expr>,
     pub with_ties: bool,
 }
@@ -175,7 +176,7 @@ pub struct Limit {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LockingClause {
     pub strength: LockStrength,
-    /// Empty: all tables.
+    /// The tables named after OF. If the list is empty, the clause applies to all tables.
     pub of: Vec<ObjectName>,
     pub wait: LockWait,
     pub location: Location,
@@ -207,7 +208,8 @@ pub struct With {
 pub struct CommonTable {
     pub name: String,
     pub columns: Vec<String>,
-    /// `Some(true)` is MATERIALIZED.
+    /// `Some(true)` for MATERIALIZED, `Some(false)` for NOT MATERIALIZED, and `None` if neither was
+    /// written.
     pub materialized: Option<bool>,
     /// A query, or INSERT, UPDATE, DELETE, MERGE with RETURNING.
     pub statement: Box<Statement>,
@@ -228,7 +230,7 @@ pub struct SearchClause {
 pub struct CycleClause {
     pub columns: Vec<String>,
     pub mark_column: String,
-    /// `TO value DEFAULT value`.
+    /// The two values of the cycle mark column, from `TO value DEFAULT value`.
     pub mark_values: Option<(Expr, Expr)>,
     pub path_column: String,
     pub location: Location,
@@ -270,7 +272,7 @@ pub struct TableSample {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Alias {
     pub name: String,
-    /// Empty: the columns keep their names.
+    /// The new column names. If the list is empty, the columns keep their names.
     pub columns: Vec<String>,
 }
 
@@ -290,7 +292,7 @@ pub struct FromFunction {
     pub rows_from: bool,
     pub with_ordinality: bool,
     pub alias: Option<Alias>,
-    /// `AS t(a int, b text)`.
+    /// The column definition list, as in `f() AS t(a int, b text)`.
     pub column_definitions: Vec<ColumnDefinition>,
     pub location: Location,
 }

@@ -10,12 +10,12 @@ pub struct TypeName {
     pub names: Vec<String>,
     /// The modifiers in parentheses, unevaluated.
     pub modifiers: Vec<Expr>,
-    /// Field restriction of `interval year to month`.
+    /// The fields that an interval type is restricted to, as in `interval year to month`.
     pub interval_fields: Option<IntervalFields>,
-    /// One per dimension; `None` for `[]`.
+    /// The declared size of each array dimension; `None` for `[]`.
     pub array_bounds: Vec<Option<u32>>,
     pub set_of: bool,
-    /// `table.column%TYPE`.
+    /// The type is written `table.column%TYPE`.
     pub percent_type: bool,
     pub location: Location,
 }

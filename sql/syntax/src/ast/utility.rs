@@ -59,9 +59,9 @@ pub enum IsolationLevel {
 #[derive(Debug, Clone, PartialEq)]
 pub struct SetVariable {
     pub scope: SetScope,
-    /// Lower case, possibly with dots; special forms have PostgreSQL's name: `TimeZone`,
-    /// `client_encoding`, `role`, `session_authorization`, `search_path`, `xmloption`.
-    /// Empty for RESET ALL.
+    /// The setting's name in lower case, possibly with dots. Special forms such as SET TIME ZONE
+    /// get PostgreSQL's name for the setting: `TimeZone`, `client_encoding`, `role`,
+    /// `session_authorization`, `search_path` or `xmloption`. Empty for RESET ALL.
     pub name: String,
     pub value: SetValue,
     pub location: Location,
@@ -88,7 +88,7 @@ pub enum SetValue {
 #[derive(Debug, Clone, PartialEq)]
 pub enum SetItem {
     String(String),
-    /// Bare word, folded.
+    /// An unquoted word, folded to lower case.
     Word(String),
     Number(String),
     /// `SET TIME ZONE INTERVAL '...' HOUR TO MINUTE`.
@@ -100,7 +100,7 @@ pub enum SetItem {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct SetConstraints {
-    /// `None` is ALL.
+    /// The named constraints. `None` stands for `SET CONSTRAINTS ALL`.
     pub constraints: Option<Vec<ObjectName>>,
     pub deferred: bool,
 }
@@ -108,7 +108,7 @@ pub struct SetConstraints {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Show {
     All,
-    /// The name as in [`SetVariable`].
+    /// `SHOW name`. The setting's name has the same form as in [`SetVariable`].
     Name {
         name: String,
         location: Location,
@@ -157,7 +157,7 @@ pub struct Fetch {
     pub location: Location,
 }
 
-/// The direction and row count of FETCH or MOVE. ALL is `i64::MAX`.
+/// The direction and row count of FETCH or MOVE. The count `ALL` is stored as `i64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchDirection {
     Forward(i64),
@@ -182,7 +182,7 @@ pub struct Explain {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LockTable {
     pub tables: Vec<RelationName>,
-    /// `ACCESS EXCLUSIVE` if unspecified.
+    /// The lock mode; `ACCESS EXCLUSIVE` if the statement names none.
     pub mode: LockMode,
     pub no_wait: bool,
 }

@@ -1,4 +1,4 @@
-//! INSERT, UPDATE, DELETE, MERGE.
+//! Prints INSERT, UPDATE, DELETE and MERGE as SQL.
 
 use super::Printer;
 use crate::ast::*;

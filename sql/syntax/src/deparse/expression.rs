@@ -1,5 +1,5 @@
-//! Expressions. Compound operands get parentheses, except along the left side of a chain of
-//! operators of equal precedence, which would nest thousands deep.
+//! Prints expressions as SQL. Compound operands get parentheses, except along the left side of a
+//! chain of operators of equal precedence, where the parentheses could nest thousands deep.
 
 use super::{Printer, quote_literal};
 use crate::ast::*;
@@ -608,7 +608,9 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            // Without parentheses, a trailing IS JSON would absorb the constructor's WITH UNIQUE.
+            // If modifiers follow, put the argument in parentheses. Otherwise, in an argument that
+            // ends with IS JSON, the constructor's WITH UNIQUE would be parsed as part of that
+            // test.
             if json.modifiers.is_empty() {
                 printer.expression(&argument.value);
             } else {

@@ -1,4 +1,4 @@
-//! Queries.
+//! Prints queries as SQL.
 
 use super::{Printer, deparse};
 use crate::ast::*;

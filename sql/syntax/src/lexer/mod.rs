@@ -20,7 +20,7 @@ pub enum TokenKind {
     Keyword,
     /// An integer that fits `i32`.
     Integer,
-    /// Any other number.
+    /// A number that has a fraction or an exponent, or that does not fit `i32`.
     Float,
     String,
     BitString,
@@ -39,7 +39,8 @@ pub enum TokenKind {
 pub struct Token<'a> {
     pub kind: TokenKind,
     pub keyword: Option<&'static Keyword>,
-    /// The value: folded name, unescaped string, digits.
+    /// The token's value: a name after case folding, a string after unescaping, or the digits of a
+    /// number.
     pub text: Cow<'a, str>,
     pub start: u32,
     pub end: u32,
@@ -90,7 +91,8 @@ pub fn truncate(mut name: Cow<'_, str>) -> Cow<'_, str> {
 /// Splits a text into tokens. It stops at the first lexical error, which the parser reports only
 /// if it finds no syntax error before that point.
 pub fn tokenize(source: &str) -> Tokens<'_> {
-    // Typical SQL has about six bytes per token. A long text may be a single literal.
+    // Preallocate for typical SQL, which has about six bytes per token. Cap the allocation, because
+    // a long text may be a single literal.
     const MAXIMUM_PREALLOCATED_TOKENS: usize = 4_096;
     let mut tokens = Vec::with_capacity((source.len() / 6 + 4).min(MAXIMUM_PREALLOCATED_TOKENS));
     let (mut scanner, mut error) = (Scanner::new(source), None);

@@ -1,4 +1,4 @@
-//! One token from the source text, by PostgreSQL's lexical rules.
+//! Scans one token at a time from the source text, by PostgreSQL's lexical rules.
 
 use std::borrow::Cow;
 
@@ -323,7 +323,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// PostgreSQL's NAMEDATALEN bounds operators too.
+/// The longest operator name. PostgreSQL limits it to NAMEDATALEN - 1 bytes, like an identifier.
 const MAX_OPERATOR_BYTES: usize = 63;
 
 /// The largest `numeric`, which has 131,072 digits before the point, fits in this many bits.

@@ -16,7 +16,8 @@ pub struct SuspendedCtes(Vec<VisibleCte>);
 #[derive(Default)]
 pub struct CteScope {
     visible: Vec<VisibleCte>,
-    /// Later members of the WITH clauses being bound. Only used for an error hint.
+    /// The names of the WITH queries that follow the ones being bound in their clauses. They are
+    /// used only for the hint in an error about a forward reference.
     later: Vec<String>,
 }
 
@@ -59,7 +60,8 @@ impl CteScope {
         self.visible.extend(suspended.0);
     }
 
-    /// Records the members that follow the one being bound in its WITH clause.
+    /// Records the names of the WITH queries that follow the one being bound in its clause, so that
+    /// a forward reference to them can be recognized.
     pub fn push_later(&mut self, members: &[ast::CommonTable]) {
         self.later.extend(members.iter().map(|member| member.name.clone()));
     }

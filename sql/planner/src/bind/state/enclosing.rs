@@ -5,22 +5,23 @@ use syntax::ast::{SetOperation, SetOperator};
 
 #[derive(Clone, Copy, Default)]
 pub struct Enclosing {
-    /// Nullable sides of outer joins.
+    /// The number of enclosing outer joins that have the current position on their nullable side.
     nullable_sides: usize,
-    /// Arms of INTERSECT ALL.
+    /// The number of enclosing INTERSECT ALL operations.
     intersect_arms: usize,
-    /// Left arms of EXCEPT ALL, and right arms of any EXCEPT.
+    /// The number of enclosing EXCEPT operations that have the current position in their right
+    /// operand or, for EXCEPT ALL, in either operand.
     except_arms: usize,
 }
 
 impl Enclosing {
-    /// The context inside one side of a join.
+    /// The nesting counts that apply inside one side of a join.
     pub fn in_join_side(mut self, is_nullable: bool) -> Enclosing {
         self.nullable_sides += usize::from(is_nullable);
         self
     }
 
-    /// The context inside the left arm of a set operation.
+    /// The nesting counts that apply inside the left operand of a set operation.
     pub fn in_left_arm(mut self, operation: &SetOperation) -> Enclosing {
         match operation.operator {
             SetOperator::Union => {}
@@ -30,7 +31,7 @@ impl Enclosing {
         self
     }
 
-    /// The context inside the right arm of a set operation.
+    /// The nesting counts that apply inside the right operand of a set operation.
     pub fn in_right_arm(mut self, operation: &SetOperation) -> Enclosing {
         match operation.operator {
             SetOperator::Union => {}
@@ -40,12 +41,14 @@ impl Enclosing {
         self
     }
 
-    /// Whether the nullable side of an outer join was entered since the context was `outer`.
+    /// Whether the binder has entered the nullable side of an outer join since it saved the state
+    /// `outer`.
     pub fn is_nullable_since(self, outer: Enclosing) -> bool {
         self.nullable_sides > outer.nullable_sides
     }
 
-    /// Names a construct that was entered since the context was `outer`, for an error message.
+    /// If the binder has entered an outer join, INTERSECT or EXCEPT since it saved the state
+    /// `outer`, returns the words that name this construct in an error message.
     pub fn construct_since(self, outer: Enclosing) -> Option<&'static str> {
         if self.is_nullable_since(outer) {
             Some("within an outer join")

@@ -38,7 +38,8 @@ impl Nesting {
         self.height = sibling_height.max(self.height + 1);
     }
 
-    /// Counts a node that a loop adds on top of the current subtree.
+    /// Adds one to the height of the tree being bound, and fails if the limit is exceeded. Loops
+    /// that stack nodes without recursion call this for each node.
     pub fn add_node(&mut self) -> SqlResult<()> {
         limits::check();
         self.height += 1;

@@ -5,12 +5,12 @@ use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::bind::error;
 use crate::expression::Expr;
 
-/// The wire protocol counts parameters in 16 bits.
+/// The most parameters that a statement may have, because the wire protocol counts them in 16 bits.
 const MAXIMUM_PARAMETERS: usize = 65_535;
 
 #[derive(Clone)]
 pub struct Parameters {
-    /// `None` until a use of the parameter determines its type.
+    /// The type of each parameter, or `None` until a use of the parameter determines it.
     types: Vec<Option<SqlType>>,
     /// Any reference to a parameter is an error.
     are_forbidden: bool,

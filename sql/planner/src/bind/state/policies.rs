@@ -15,7 +15,8 @@ pub struct PolicyExpansion {
 }
 
 impl PolicyExpansion {
-    /// With `is_bypassed`, no policy applies. System statements use this.
+    /// If `is_bypassed` is set, no row-level security policy is applied. Internal statements use
+    /// this.
     pub fn new(is_bypassed: bool) -> PolicyExpansion {
         PolicyExpansion { is_bypassed, stack: Vec::new() }
     }
@@ -24,7 +25,8 @@ impl PolicyExpansion {
         self.is_bypassed
     }
 
-    /// Starts binding a policy of the table, over the row that begins at column `first`.
+    /// Records that the binder starts to bind a row-level security policy of `table`. The row that
+    /// the policy tests begins at plan column `first`.
     pub fn enter(&mut self, table: &Relation, first: ColumnId) {
         self.stack.push((table.oid, first..system_columns(first, table.columns.len()).end));
     }

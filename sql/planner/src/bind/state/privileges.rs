@@ -22,7 +22,7 @@ impl Privileges {
         self.role
     }
 
-    /// Returns the previous role.
+    /// Sets the role whose privileges are checked from now on, and returns the previous one.
     pub fn set_role(&mut self, role: Option<Oid>) -> Option<Oid> {
         std::mem::replace(&mut self.role, role)
     }

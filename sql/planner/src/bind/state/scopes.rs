@@ -13,18 +13,21 @@ pub struct Scopes {
     probe: Option<AggregateProbe>,
 }
 
-/// A trial binding of an aggregate's arguments, which finds the level that owns the aggregate.
+/// The state of a trial binding of an aggregate's arguments, which determines the query level that
+/// the aggregate belongs to.
 struct AggregateProbe {
-    /// The level that contains the call.
+    /// The query level that contains the aggregate call.
     level: usize,
-    /// The innermost level, up to `level`, whose columns the arguments use.
+    /// The innermost query level whose columns the aggregate's arguments use. Levels nested inside
+    /// `level` do not count.
     innermost_used: Option<usize>,
 }
 
 /// Levels that [`Scopes::suspend`] took out of scope.
 pub struct SuspendedLevels(Vec<Level>);
 
-/// The lengths of the lists in one level that binding an expression appends to.
+/// Records how long the lists of one query level were, so that whatever binding an expression
+/// appends to them can be removed again.
 pub struct LevelCheckpoint {
     references: usize,
     sets: usize,
@@ -105,8 +108,8 @@ impl Scopes {
         }
     }
 
-    /// Passes a value of level `found` to the innermost level, as a parameter of each subquery
-    /// in between.
+    /// Makes `expr`, a value of the outer query level `found`, available at the innermost level, by
+    /// passing it as a parameter to each subquery in between.
     pub fn pass_inward(&mut self, found: usize, mut expr: Expr, columns: &mut Columns) -> Expr {
         for level in &mut self.levels[found + 1..] {
             let Boundary::SubPlan(parameters) = &mut level.boundary else { continue };
@@ -136,7 +139,8 @@ impl Scopes {
         true
     }
 
-    /// Returns the level that owns the aggregate, if it is an outer one.
+    /// Ends the trial binding of an aggregate's arguments. Returns the query level that the
+    /// aggregate belongs to, if that is an outer level.
     pub fn end_aggregate_probe(&mut self) -> Option<usize> {
         let probe = self.probe.take()?;
         self.levels[probe.level].in_aggregate = false;

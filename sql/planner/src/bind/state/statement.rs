@@ -28,7 +28,8 @@ impl StatementContext {
         self.fills_materialized_view
     }
 
-    /// Whether the statement is CALL, whose function in FROM is a procedure.
+    /// Whether the statement is CALL. CALL is bound as a query with the procedure in FROM, where a
+    /// procedure is otherwise an error.
     pub fn is_call(&self) -> bool {
         self.is_call
     }

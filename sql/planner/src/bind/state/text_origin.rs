@@ -20,7 +20,8 @@ impl TextOrigin {
         self != TextOrigin::Statement
     }
 
-    /// Requires USAGE on a schema, if the statement itself names it.
+    /// Checks the USAGE privilege on a schema. Names in stored definitions, such as views, are not
+    /// checked.
     pub fn check_schema_usage(
         self,
         catalog: &dyn CatalogView,

@@ -1,4 +1,5 @@
-//! Names that refer to values other than the columns of FROM items.
+//! The variables that an expression can refer to besides columns, such as those of a PL/pgSQL
+//! function.
 
 use types::SqlType;
 
@@ -16,7 +17,8 @@ pub struct Variable {
     /// The 0-based parameter that holds the value.
     pub parameter: usize,
     pub ty: SqlType,
-    /// As in PL/pgSQL, a name that matches both the variable and a column is ambiguous.
+    /// If set, a name that matches both this variable and a column is an ambiguity error, as in
+    /// PL/pgSQL.
     pub conflicts: bool,
 }
 
@@ -59,7 +61,8 @@ impl<'a> Variables<'a> {
         self.domain_value.as_deref()
     }
 
-    /// Returns the previous value.
+    /// Sets the expression that VALUE stands for in a domain's constraint, and returns the previous
+    /// one.
     pub fn set_domain_value(&mut self, value: Option<Expr>) -> Option<Expr> {
         std::mem::replace(&mut self.domain_value, value.map(Box::new)).map(|previous| *previous)
     }

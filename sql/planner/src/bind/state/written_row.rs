@@ -17,7 +17,8 @@ pub struct WrittenRow {
 }
 
 impl WrittenRow {
-    /// Adds the version of the row that begins at column `first`.
+    /// Registers one version (old or new) of the row that the statement writes. Its plan columns
+    /// begin at `first`.
     pub fn add_version(&mut self, first: ColumnId, relation: &Relation) {
         self.versions.push(first..system_columns(first, relation.columns.len()).end);
     }

@@ -1,4 +1,4 @@
-//! Builds function calls, with their aggregate and window clauses.
+//! Builds the stored form of function calls, with their aggregate and window clauses.
 
 use catalog::bound::Reference;
 use catalog::bound::tree::{
@@ -73,7 +73,8 @@ pub(super) fn build_function(
         builder.each(&call.arguments, |builder, one| build_expr(builder, &one.value))?;
     let name = call.name.name();
     let Some(function) = builder.notes.call(call.location, name) else {
-        // A field selection or a cast, written as a call.
+        // The binder resolved no function for this call, so it is a field selection or a cast
+        // written in call syntax.
         let (Some(value), [argument]) = (values.pop(), call.arguments.as_slice()) else {
             return Err(unstorable(&format!("this call of {name}")));
         };
@@ -119,7 +120,8 @@ pub(super) fn build_function(
         let keys = keys.into_iter().zip(aggregated).map(|(key, item)| sort_key(key.1, item));
         built.clauses.order_by = keys.collect();
     } else if call.distinct {
-        // A sort key that is an argument shares the argument's coercion.
+        // If an ORDER BY key is also an argument of the call, give it the same cast as that
+        // argument.
         for key in &mut built.clauses.order_by {
             let mut arguments = built.arguments.iter().map(|argument| &argument.1);
             let cast = arguments

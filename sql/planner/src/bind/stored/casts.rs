@@ -1,4 +1,5 @@
-//! Makes coercions explicit, and determines whether they depend on the session.
+//! Adds the binder's implicit coercions to a stored definition as cast nodes, and determines
+//! whether these casts depend on the session.
 
 use catalog::bound::Reference;
 use catalog::bound::tree::Node;

@@ -1,4 +1,5 @@
-//! Turns literals into typed constants that no setting or rename can change.
+//! Turns the literals of a stored definition into typed constants, so that their values do not
+//! change with session settings or when objects are renamed.
 
 use catalog::bound::Reference;
 use catalog::bound::tree::{Node, Value};
@@ -36,7 +37,8 @@ fn has_names(ty: Oid, datum: &Datum) -> bool {
     }
 }
 
-/// Whether a literal's value depends on the settings, and whether it depends on the current time.
+/// Returns two flags: whether the literal's value depends on session settings such as DateStyle,
+/// and whether it depends on the current time.
 fn ambiguity(ty: Oid, text: &str) -> (bool, bool) {
     if ty >= oid::FIRST_USER_OID || names_an_object(ty) {
         return (false, false);

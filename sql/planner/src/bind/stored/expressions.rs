@@ -1,4 +1,4 @@
-//! Builds the nodes of expressions.
+//! Builds the stored form of expressions.
 
 use catalog::bound::tree::{Branch, Collation, Node, OwnRow, Subscript, Value};
 use catalog::bound::{Reference, Usage};
@@ -96,7 +96,7 @@ pub(super) fn build_expr(builder: &mut Builder<'_>, expr: &Expr) -> SqlResult<Ty
     Ok(Typed { node: node?, ty })
 }
 
-/// Builds an expression whose context assigns it to type `ty`.
+/// Builds the stored form of an expression that is assigned to a value of type `ty`.
 pub(super) fn build_expr_as(builder: &mut Builder<'_>, expr: &Expr, ty: Oid) -> SqlResult<Node> {
     let value = build_expr(builder, expr)?;
     assign_to(builder, value, SqlType::new(ty))
@@ -124,7 +124,8 @@ fn build_coerced(builder: &mut Builder<'_>, expr: &Expr, ty: Oid) -> SqlResult<N
     add_implicit_cast(builder, value, ty)
 }
 
-/// Builds a member of a select list or row: one value, or the columns of `t.*` or `(x).*`.
+/// Builds the stored form of one item of a select list or row constructor. The result is one value,
+/// or all columns of `t.*` or `(x).*`.
 pub(super) fn build_expanded(
     builder: &mut Builder<'_>,
     expr: &Expr,

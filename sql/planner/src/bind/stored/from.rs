@@ -1,4 +1,4 @@
-//! Builds FROM items, and references to their columns.
+//! Builds the stored form of FROM items, and of references to their columns.
 
 use std::collections::HashMap;
 
@@ -25,10 +25,10 @@ pub(super) struct BuiltItem {
     range: usize,
     /// For each column of a join, the columns that it comes from.
     inputs: Vec<Vec<ColumnNote>>,
-    /// The USING columns whose value is simply the column of one join input: that input column, by
-    /// the position of the USING column.
+    /// Maps the position of a USING column to the column of a join input, if the USING column's
+    /// value is simply that input column.
     substitutes: HashMap<usize, ColumnNote>,
-    /// The composite type that a function returns.
+    /// For a function in FROM: the composite type that it returns.
     composite: Oid,
     /// For a function in FROM: the [`RangeColumn::field`] value of each of its columns.
     fields: Vec<Option<(usize, usize)>>,
@@ -119,7 +119,7 @@ pub(super) fn build_from_item(
     Ok(FromItem { range, lateral, source })
 }
 
-/// Adds the range for the table that a statement modifies.
+/// Adds the range table entry for the table that a statement modifies.
 pub(super) fn target_range(
     builder: &mut Builder<'_>,
     number: u32,
@@ -185,7 +185,8 @@ fn build_functions(
             let width = function.map_or(0, |function| function.columns.len());
             built.fields.extend(vec![None; width.max(definitions.len()).max(1)]);
         }
-        // FROM accepts only function-call syntax, so a no-op cast must be kept.
+        // FROM accepts only function-call syntax. If the expression does not look like a call,
+        // because a cast without effect was dropped, wrap it in a cast again.
         let node = match value.node {
             node if catalog::bound::looks_like_call(&node) => node,
             node => Node::Cast {

@@ -51,10 +51,12 @@ pub(super) use notes::Notes;
 pub enum Input {
     /// The user's statement.
     Statement,
-    /// Unbound text from the catalog. Constants that depend on session settings stay as written.
+    /// SQL text of a definition that the catalog does not store in bound form. Constants that
+    /// depend on session settings stay as written, instead of being evaluated.
     Stored,
-    /// Unbound text from the catalog. Constants that depend on session settings are evaluated under
-    /// the current ones.
+    /// SQL text of a definition that the catalog does not yet store in bound form. Unlike with
+    /// `Stored`, constants that depend on session settings are evaluated under the current
+    /// settings.
     Migration,
 }
 
@@ -73,14 +75,14 @@ pub struct Context<'a> {
 #[derive(Clone)]
 pub struct BoundDefinition {
     pub tree: Tree,
-    /// The columns of the last query, or the one value of an expression.
+    /// The output columns of the definition's last query or, for an expression, its single value.
     pub outputs: Vec<(String, SqlType)>,
     pub properties: Properties,
 }
 
 #[derive(Clone, Default)]
 pub struct Properties {
-    /// The functions behind its calls, operators and user-defined casts.
+    /// The functions that the definition uses through calls, operators and user-defined casts.
     pub functions: Vec<FunctionRef>,
     /// A built-in cast or a keyword such as CURRENT_DATE depends on the session.
     pub reads_session: bool,
@@ -96,7 +98,8 @@ pub struct Properties {
     /// The definition has both a value under the collation `C` and a locale-dependent function.
     pub uses_ascii_locale: bool,
     pub parameters: BTreeSet<usize>,
-    /// The columns read from NEW; `None` is the whole row.
+    /// The columns that the definition reads from a trigger's NEW row. A `None` entry stands for
+    /// the whole row.
     pub new_columns: Vec<Option<String>>,
     /// The value has no assignment cast to the type that its usage requires.
     pub is_unassignable: bool,
@@ -112,7 +115,8 @@ impl BoundDefinition {
     }
 }
 
-/// A node and its type. An untyped literal is a constant of type `unknown`.
+/// A node of a stored definition, with its type. An untyped literal is a constant of type
+/// `unknown`.
 #[derive(Clone)]
 struct Typed {
     node: Node,
@@ -153,8 +157,8 @@ impl<'a> Context<'a> {
         let numbered = numbering::expression(expr);
         let mut binder = self.binder(&[]);
         let (ty, is_assignable) = self.analyze(&mut binder, &numbered).map_err(|failure| {
-            // Numbering replaced the text locations, so bind the original again to locate the
-            // error.
+            // The numbered copy has node numbers in place of text locations. Bind the original
+            // expression again, to get the error with its real location.
             self.analyze(&mut self.binder(&[]), expr).err().unwrap_or(without_location(failure))
         })?;
         let mut builder = Builder::new(binder, self);
@@ -234,8 +238,9 @@ impl<'a> Context<'a> {
     fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
 
-        // Trigger conditions and function bodies may have been stored without a check of schema
-        // privileges.
+        // Treat a trigger condition or function body that is being migrated like a user's
+        // statement, so that schema privileges are checked. It may have been stored without that
+        // check.
         let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
         let origin = match self.input {
             Input::Statement => TextOrigin::Statement,
@@ -252,8 +257,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Binds an expression. Returns its type, and `false` if its usage needs an assignment cast
-    /// that does not exist.
+    /// Binds an expression. Returns its type and a flag, which is `false` if the expression's use
+    /// (such as a column default) needs an assignment cast that does not exist.
     fn analyze(self, binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<(SqlType, bool)> {
         self.open_scope(binder)?;
         let (clause, condition) = match self.usage {

@@ -1,4 +1,4 @@
-//! Builds the INSERT, UPDATE and DELETE statements of a function body.
+//! Builds the stored form of the INSERT, UPDATE and DELETE statements in a function body.
 
 use std::sync::Arc;
 
@@ -141,7 +141,8 @@ fn record_written_columns(
     columns.iter().map(|column| column.number).collect()
 }
 
-/// Builds the values for the leading `columns`. The list may contain DEFAULT and stars.
+/// Builds the stored form of the values that are assigned to the first of `columns`, in order. The
+/// list may contain DEFAULT and `t.*`.
 fn build_column_values(
     builder: &mut Builder<'_>,
     values: &[ast::Expr],
@@ -279,8 +280,8 @@ fn build_assignments(
             .collect::<SqlResult<Vec<_>>>()?;
         let numbers = record_written_columns(builder, table, &columns);
         match values {
-            // A single assigned value is not expanded into fields the way `t.*` in a list is. One
-            // subquery may supply several columns.
+            // Build a single assigned value as it is, without expanding it into fields as `t.*` in
+            // a list would be. A single subquery may supply several columns.
             [value @ ast::Expr::Subquery(_)] => {
                 built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
             }

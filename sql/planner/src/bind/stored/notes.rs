@@ -1,5 +1,6 @@
-//! Records how the binder resolved each numbered node. The `note_*` hooks do nothing unless a
-//! definition is being bound for storage.
+//! Records how the binder resolved each node of a definition that will be stored in the catalog,
+//! such as a view. Nodes are identified by number. The `note_*` hooks do nothing when any other
+//! statement is bound.
 
 use std::collections::HashMap;
 
@@ -30,7 +31,8 @@ pub struct Notes {
     /// one column can have several entries. The last entry is the valid one.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
-    /// The names and numbers of the rows that the current statement modifies.
+    /// The name in scope and the node number of each row that the current data-modifying statement
+    /// writes, such as the row of its target table.
     targets: Vec<(String, u32)>,
 }
 
@@ -42,7 +44,7 @@ pub(super) struct Note {
     pub ty: SqlType,
     /// The fields of a composite value.
     pub fields: Vec<(String, SqlType)>,
-    /// Set for a column reference.
+    /// For a column reference: what it refers to.
     pub origin: Option<Origin>,
 }
 
@@ -59,8 +61,8 @@ pub(super) struct ColumnNote {
     pub origin: Origin,
 }
 
-/// The source of a column: a FROM item by its number, or a row of the table that owns the
-/// definition.
+/// Where a column comes from: a FROM item, identified by its node number, or a row of the table
+/// that the definition belongs to.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Provider {
     Item(u32),
@@ -71,7 +73,8 @@ pub(super) enum Provider {
 #[derive(Clone)]
 pub(super) enum Origin {
     Column(Provider, usize),
-    /// A system column, or a function of the row written like a column.
+    /// A name that looks like a column but is not an ordinary one: a system column, or `t.f`
+    /// standing for the call `f(t)`.
     Attribute(Provider, Oid),
     WholeRow(Provider),
     /// A whole-row reference to the alias of `USING (…) AS alias`, with the columns of that row.
@@ -108,7 +111,8 @@ impl Notes {
         self.stars.get(&number).map(Vec::as_slice)
     }
 
-    /// The primary keys that ungrouped columns depend on.
+    /// The primary key constraints that allow the query to use columns that are not in its GROUP
+    /// BY, by functional dependency.
     pub(super) fn constraints(&self) -> &[Oid] {
         &self.constraints
     }
@@ -194,7 +198,8 @@ pub(in crate::bind) fn note_item(binder: &mut Binder<'_>, item: &ast::FromItem, 
     let number = numbering::item_number(item);
     let Some(notes) = binder.notes.as_mut().filter(|_| number >= FIRST) else { return };
     let provider = Provider::Item(number);
-    // A join without an alias provides only the columns that it computes.
+    // A join without an alias is recorded as the origin only of the columns that it computes
+    // itself. Its other columns keep the origin that they have in its inputs.
     let is_transparent = matches!(item, ast::FromItem::Join(join) if join.alias.is_none());
     let mut columns = notes.columns(&source.columns);
     for (position, (column, note)) in source.columns.iter().zip(&mut columns).enumerate() {
@@ -276,7 +281,8 @@ fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> O
         Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
     };
     let attribute = |item: &Item| {
-        // The first release wrote the value of a function in FROM as `alias.alias`.
+        // Definitions stored by the first release refer to the result of a function in FROM as
+        // `alias.alias`. Treat that as a reference to the whole result.
         if item.name == *name && item.stored.is_none() && (item.scalar || item.row_type != 0) {
             return Some(notes.whole_row(item));
         }

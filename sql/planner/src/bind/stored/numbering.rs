@@ -27,14 +27,16 @@ pub(super) fn statements(statements: &[ast::Statement]) -> Vec<ast::Statement> {
             ast::Statement::Delete(delete) => &mut delete.location,
             _ => continue,
         };
-        // One number for the target, and one for EXCLUDED.
+        // Reserve one node number for the statement's target table, and one for the EXCLUDED row of
+        // ON CONFLICT.
         *target = last + 1;
         last += 2;
     }
     statements
 }
 
-/// A shared or mutable borrow of an expression's own location, if it has one.
+/// Borrows the `location` field of an expression node, if the node has one. `$borrow` selects a
+/// shared or a mutable borrow.
 macro_rules! own_location {
     ($expr:expr, $($borrow:tt)+) => {
         match $expr {
@@ -70,7 +72,8 @@ macro_rules! own_location {
     };
 }
 
-/// The number of an expression, and how many field selections and subscripts are applied to it.
+/// Identifies an expression in the binder's notes: the node number of its base expression, and how
+/// many field selections and subscripts are applied to that base.
 pub(super) type Key = (u32, usize);
 
 pub(super) fn key(mut expr: &Expr) -> Option<Key> {
@@ -113,7 +116,8 @@ fn number(place: Place<'_>, last: &mut u32) {
     }
 }
 
-/// `a[1].b` becomes `(a[1]).b`: a node has either one field or only subscripts.
+/// Splits a chain of field selections and subscripts, so that `a[1].b` becomes `(a[1]).b`. Each
+/// node then has either one field selection or only subscripts.
 fn split_indirection(expr: &mut Expr) {
     let Expr::Indirection(outer) = expr else { return };
     let is_subscript =

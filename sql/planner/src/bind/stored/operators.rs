@@ -1,5 +1,5 @@
-//! Builds operators, and the constructs that are defined by operators: BETWEEN, IN, LIKE and row
-//! comparisons.
+//! Builds the stored form of operators, and of the constructs that are defined by operators:
+//! BETWEEN, IN, LIKE and row comparisons.
 
 use catalog::PG_CATALOG;
 use catalog::bound::Reference;
@@ -53,14 +53,16 @@ pub(super) fn resolve_operator(
     let is_row = |ty| matches!(ty, 0 | oid::RECORD) || category(catalog, ty) == 'C';
     let written = QualifiedName::of_operator(schema, name);
     let (found, function) = match lookup_operator(&mut builder.binder, written, left, right, 0) {
-        // The binder compares rows field by field.
+        // No operator matches, but an operand is a row. Accept it as a boolean comparison, because
+        // the binder compares rows field by field.
         Err(_) if left.is_some_and(is_row) || is_row(right) => {
             let result = SqlType::new(oid::BOOL);
             return Ok(Resolved { callee: builtin(name, None), left: 0, right: 0, result });
         }
         found => found?,
     };
-    // Concatenation with a value of another type is a cast of that value to text.
+    // These functions concatenate text with a value of another type by casting that value to text.
+    // They depend on the session exactly if that cast does.
     if matches!(&*function.name, "textanycat" | "anytextcat") {
         let operands = [found.left, found.right];
         builder.properties.reads_session |=
@@ -190,8 +192,8 @@ pub(super) fn build_distinct(
         && !matches!(test.left, Expr::Row { .. })
     {
         for (value, other) in [(left, right), (right, left)] {
-            // A comparison with a NULL literal becomes a null test. Rows are excluded, because IS
-            // NULL on a row tests its fields.
+            // `IS [NOT] DISTINCT FROM NULL` becomes a null test. Rows are excluded, because IS NULL
+            // on a row tests its fields.
             if matches!(other.node, Node::Constant { value: Value::Null, .. })
                 && other.ty.oid == oid::UNKNOWN
                 && !matches!(category(builder.context.catalog, value.ty.oid), 'C' | 'P')
@@ -274,7 +276,8 @@ fn compare_with_elements(
     let left = add_implicit_cast(builder, left, found.left)?;
     let ty = Type::new(array.ty.oid);
     let right = match add_implicit_cast(builder, array, array_type(catalog, found.right))? {
-        // Without a cast, the printed SQL would parse as ANY over the subquery's rows.
+        // Cast the subquery explicitly. Otherwise the deparsed SQL would read `op ANY (SELECT …)`,
+        // which compares with the subquery's rows instead of the elements of its array result.
         query @ Node::Subquery { kind: SubqueryKind::Scalar, .. } => {
             Node::Cast { operand: Box::new(query), ty, by_function: false, implicit: false }
         }
@@ -283,8 +286,8 @@ fn compare_with_elements(
     Ok(Box::new(Comparison { operator: found.callee, left, right }))
 }
 
-/// Builds an IN list. Members that read no column form an array if they have a common type. The
-/// others are compared one by one.
+/// Builds the stored form of an IN list. The items that read no column are combined into one array
+/// if they have a common type. The other items are compared one by one.
 pub(super) fn build_in_list(builder: &mut Builder<'_>, list: &ast::InListExpr) -> SqlResult<Node> {
     let name: Name<'_> = (&[], if list.negated { "<>" } else { "=" });
     if let Expr::Row { .. } = list.expr {

@@ -1,5 +1,5 @@
-//! Builds queries. Syntax nodes are destructured exhaustively, so that a new clause causes a
-//! compile error here.
+//! Builds the stored form of queries. Syntax nodes are destructured exhaustively, so that a new
+//! clause causes a compile error here.
 
 use catalog::bound::tree::{Body, Cte, Cycle, Grouping, Lock, Node, Query, Search, Select, Value};
 use syntax::ast;
@@ -56,7 +56,7 @@ pub(super) fn type_literals(
     }
 }
 
-/// Builds a query, leaving the literals in its select list untyped.
+/// Builds the stored form of a query, leaving the literals in its select list untyped.
 pub(super) fn build_untyped_query(
     builder: &mut Builder<'_>,
     query: &ast::Query,
@@ -248,14 +248,15 @@ fn build_select(builder: &mut Builder<'_>, select: &ast::Select) -> SqlResult<(Q
             Ok((window.name.clone(), build_window(builder, &window.definition)?))
         })?,
     };
-    // The outermost query finishes last, so its value of this property is the one kept.
+    // Each SELECT overwrites this property. The outermost one finishes last, so its value is the
+    // one that remains.
     builder.properties.selects_across_rows =
         builder.called.drain(outer_calls..).any(|kind| kind != functions::FunctionKind::Scalar);
     Ok((Query::new(Body::Select(Box::new(select))), outputs))
 }
 
-/// Builds a sort or grouping key. A key that the binder did not bind as an expression is an
-/// output's name or position.
+/// Builds the stored form of an ORDER BY or GROUP BY key. If the binder did not bind the key as an
+/// expression, it is the name or position of an output column.
 fn build_key(builder: &mut Builder<'_>, key: &ast::Expr, outputs: &Outputs) -> SqlResult<Node> {
     let position = match key {
         ast::Expr::Literal(ast::Literal { value: ast::LiteralValue::Integer(number), .. }) => {
