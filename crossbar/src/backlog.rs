@@ -9,7 +9,8 @@ use std::task::Waker;
 
 use protocol::JournalId;
 
-/// The limit for all journals together. Each journal may exceed its equal part by one delivery.
+/// The maximum bytes that journals may have delivered and storage not yet applied. It is divided
+/// equally among the journals, and each may exceed its part by one batch of entries.
 pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 #[derive(Default)]

@@ -29,9 +29,9 @@ pub struct Crossbar {
 }
 
 impl Crossbar {
-    /// `journals` and `watermark` are the positions and the timestamp that the subscribers have
-    /// applied. The caller must run the returned driver, which keeps the subscribers alive until it
-    /// ends.
+    /// Creates the crossbar. `journals` and `watermark` are the positions and the timestamp that
+    /// the subscribers have already applied. The caller must run the returned driver, which keeps
+    /// the subscribers alive until it ends.
     pub fn new(
         journals: &BTreeMap<JournalId, Position>,
         watermark: Timestamp,

@@ -22,18 +22,18 @@ use crate::inbox::{Input, Shared};
 use crate::merge::{Merge, MergeError};
 use crate::metrics::Metrics;
 
-/// The retry backoff doubles from the first value to the second. The maximum adds to the time that
-/// readers wait in a failover.
+/// The delay before a retry starts at `MIN_BACKOFF` and doubles up to `MAX_BACKOFF`. The maximum is
+/// short, because it adds to the time that readers wait in a failover.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// On a node without readers for [`NO_READERS_AFTER`], the driver waits this long between rounds,
-/// because each round may send a request to every leader and always writes to storage. The first
-/// reader ends the delay.
+/// When a node has had no readers for [`NO_READERS_AFTER`], the driver pauses this long between
+/// iterations to batch work. Each iteration may send a request to every leader and always writes to
+/// storage. The first reader ends the pause.
 const BATCHING_DELAY: Duration = Duration::from_millis(10);
 const NO_READERS_AFTER: Duration = Duration::from_millis(500);
 
-/// Wakes the driver when a close request is answered.
+/// Wakes the driver when an adjudicator answers a request to close a timestamp.
 struct DriverWaker(Arc<Shared>);
 
 impl Wake for DriverWaker {
@@ -63,13 +63,15 @@ pub struct Driver {
     /// applied it.
     undelivered: Option<(Delivery, usize)>,
     backoff: Option<Duration>,
-    /// Journals whose close request failed. They are asked again only after the backoff. The
-    /// failure itself wakes the driver, so it would spin otherwise.
+    /// The journals whose request to close a timestamp has failed. They are asked again only after
+    /// a backoff. A failure wakes the driver, so without the backoff the driver would retry in a
+    /// busy loop.
     backing_off: BTreeSet<JournalId>,
-    /// Set when an adjudicator has rejected a timestamp as too far ahead: the highest timestamp
-    /// that it would close. Later timestamps are requested again after the backoff.
+    /// The highest timestamp that an adjudicator is willing to close, set when it has rejected a
+    /// request as too far ahead. Timestamps above it are requested again only after the backoff.
     cap: Option<Timestamp>,
-    /// The batching delay has run out without a reader.
+    /// Whether the driver's last pause for batching ran to its end, without being interrupted by a
+    /// reader.
     has_delayed: bool,
     waker: Waker,
     metrics: Metrics,
@@ -127,7 +129,8 @@ impl Driver {
         self.end(result)
     }
 
-    /// Whether a reader or a journal is waiting, or a reader has arrived since the last call.
+    /// Whether anything needs prompt delivery: a reader waits for the watermark, a journal waits
+    /// for room in the backlog, or a reader has arrived since the last call.
     fn has_readers(&self) -> bool {
         let inbox = self.shared.inbox.lock();
         let waits = inbox.waiters.highest().is_some() || inbox.backlog.has_waiters();
@@ -144,8 +147,8 @@ impl Driver {
         self.has_delayed = !self.shared.is_urgent.load(Ordering::SeqCst);
     }
 
-    /// As [`Driver::run`], but in a task, which also calls the subscribers. `sleep` provides the
-    /// timer.
+    /// Runs like [`Driver::run`], but as an async task. The subscribers are called from that task.
+    /// `sleep` provides the timer.
     pub async fn drive<S: Future<Output = ()>>(
         mut self,
         sleep: impl Fn(Duration) -> S,
@@ -202,7 +205,7 @@ impl Driver {
         }
     }
 
-    /// Fails all current and future waits.
+    /// Marks the driver as stopped, which fails all current and future waits for the watermark.
     fn end(self, result: Result<(), String>) -> Result<(), String> {
         let reason = result.clone().err().unwrap_or_else(|| "the node is stopping".to_owned());
         let mut inbox = self.shared.inbox.lock();
@@ -237,8 +240,8 @@ impl Driver {
     fn advance(&mut self) -> Result<bool, String> {
         let wanted = self.take_inbox().map_err(|error| error.to_string())?;
         let mut progress = self.poll_close_requests().map_err(|error| error.to_string())?;
-        // After a batching delay, first try to release without closed timestamps. If all journals
-        // are busy, their entries alone advance the watermark.
+        // After pausing to batch work, first try to advance the watermark without requesting closed
+        // timestamps. If all journals are busy, their new entries are enough.
         if std::mem::take(&mut self.has_delayed) && self.undelivered.is_none() {
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }
@@ -298,7 +301,8 @@ impl Driver {
             Ok(closed) => return self.merge.close(closed),
             Err(CloseTimestampError::TooFarAhead { at_most }) => {
                 self.cap = Some(self.cap.map_or(at_most, |cap| cap.min(at_most)));
-                // Other waiters may need a lower timestamp, so run again at once.
+                // Run the driver again at once: the rejected timestamp was too high, but other
+                // waiters may need a lower one.
                 self.shared.signalled.store(true, Ordering::SeqCst);
             }
             Err(error) => {
@@ -331,7 +335,8 @@ impl Driver {
         for journal in behind {
             self.metrics.close_requests.increment(1);
             let mut request = self.adjudicators.close_timestamp(journal, wanted);
-            // A local adjudicator usually answers at once.
+            // Poll the request right away, because an adjudicator on this node usually answers
+            // immediately.
             match request.as_mut().poll(&mut Context::from_waker(&self.waker)) {
                 Poll::Pending => {
                     self.close_requests.insert(journal, request);
@@ -353,7 +358,8 @@ impl Driver {
     /// waiters.
     fn apply_delivery(&mut self) -> Result<bool, String> {
         let Some((delivery, taken)) = &mut self.undelivered else {
-            // Entries that are replayed after a restart are skipped without a delivery.
+            // Entries that are replayed after a restart produce no delivery, but their bytes must
+            // still be removed from the backlog.
             self.free_backlog();
             return Ok(false);
         };

@@ -38,7 +38,7 @@ pub(crate) struct Shared {
     /// Set when a reader waits or a closed timestamp is pushed. The driver clears it.
     pub is_urgent: AtomicBool,
     pub thread: Mutex<Option<Thread>>,
-    /// Used instead of `thread` if the driver runs as a task.
+    /// Wakes the driver if it runs as a task. `thread` is used otherwise.
     pub task: Mutex<Option<Waker>>,
 }
 
@@ -58,7 +58,7 @@ impl Shared {
         }
     }
 
-    /// As [`Shared::signal`], but also ends the driver's batching delay.
+    /// Wakes the driver like [`Shared::signal`], and also ends its pause for batching.
     pub fn signal_urgently(&self) {
         if !self.is_urgent.swap(true, Ordering::SeqCst)
             && let Some(thread) = self.thread.lock().as_ref()

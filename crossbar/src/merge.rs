@@ -19,8 +19,9 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 
-/// The most closed timestamps per journal that wait for their position. Beyond that the earliest is
-/// dropped, because a later one implies it.
+/// The maximum number of closed timestamps per journal that cannot be used yet, because the entry
+/// at their `after` position has not arrived. Beyond this number the earliest is dropped, because a
+/// later one implies it.
 const MAX_WAITING_CLOSED_TIMESTAMPS: usize = 64;
 
 /// A journal or an adjudicator has broken its contract. The merge cannot continue.
@@ -29,10 +30,11 @@ pub enum MergeError {
     /// An entry or a closed timestamp of a journal that is not part of the merge.
     #[error("unknown journal {journal}")]
     UnknownJournal { journal: JournalId },
-    /// The positions of a journal must increase.
+    /// A journal delivered an entry whose position is not above the previous entry's.
     #[error("journal {journal} delivered position {} after {}", position.0, last.0)]
     OutOfOrder { journal: JournalId, last: Position, position: Position },
-    /// A transaction arrived at or below a timestamp up to which its journal was complete.
+    /// A journal delivered a commit at or below a timestamp up to which it had already delivered
+    /// all commits.
     #[error(
         "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
     )]
@@ -42,19 +44,21 @@ pub enum MergeError {
 /// The merge's state for one journal.
 #[derive(Debug)]
 struct JournalQueue {
-    /// Entries that are not completely released, in position order.
+    /// The entries that still have transactions to release to storage, in position order.
     entries: VecDeque<(Position, Arc<JournalEntry>)>,
     /// The number of released transactions in the first entry of `entries`.
     released_of_first: usize,
-    /// The last entry that arrived.
+    /// The position of the last entry received from this journal.
     delivered: Position,
-    /// The last entry that is completely released.
+    /// The position of the last entry whose transactions have all been released to storage.
     released: Position,
     /// No commit at or below this timestamp will arrive.
     complete: Timestamp,
-    /// Closed timestamps whose position has not arrived yet.
+    /// Closed timestamps that cannot be used yet, because the entry at their `after` position has
+    /// not arrived.
     closed: VecDeque<ClosedTimestamp>,
-    /// Pushed closed timestamps whose commits have not arrived yet, ordered by `in_flight_up_to`.
+    /// Pushed closed timestamps that cannot be used yet, because the commits that were in flight
+    /// when they were sent have not arrived. Ordered by `in_flight_up_to`.
     pushed: VecDeque<PushedClosedTimestamp>,
     /// Bytes of the entries dropped since the last [`Merge::take_freed_bytes`].
     freed_bytes: usize,
@@ -77,12 +81,13 @@ impl JournalQueue {
         }
     }
 
-    /// The first buffered transaction that is not released.
+    /// The first buffered transaction that has not been released to storage yet.
     fn head(&self) -> Option<&DecidedTransaction> {
         transactions(&self.entries.front()?.1).get(self.released_of_first)
     }
 
-    /// Drops the leading entries that have no unreleased transaction.
+    /// Drops the entries at the front of the queue whose transactions have all been released to
+    /// storage.
     fn trim(&mut self) {
         while let Some((position, entry)) = self.entries.front() {
             if self.released_of_first < transactions(entry).len() {
@@ -113,8 +118,8 @@ impl JournalQueue {
         }
     }
 
-    /// The timestamp up to which the journal will be complete once the positions in `closed`
-    /// arrive.
+    /// The timestamp up to which the journal will have delivered all commits, once the entries that
+    /// the closed timestamps in `closed` wait for have arrived.
     fn closed_up_to(&self) -> Timestamp {
         self.closed.iter().fold(self.complete, |most, closed| most.max(closed.up_to))
     }
@@ -162,7 +167,8 @@ impl Merge {
         self.watermark
     }
 
-    /// Transactions that are delivered but not released.
+    /// The number of transactions that journals have delivered but the merge has not yet released
+    /// to storage.
     pub fn buffered(&self) -> usize {
         self.buffered
     }
@@ -177,7 +183,8 @@ impl Merge {
     /// The highest buffered commit timestamp, or the watermark if there is none.
     pub fn newest(&self) -> Timestamp {
         let newest = self.queues.values().filter_map(|queue| {
-            // The last entry may be a ceiling.
+            // Search backwards, because the last entry may be a ceiling, which holds no
+            // transactions.
             let last = queue.entries.iter().rev().find_map(|(_, entry)| transactions(entry).last());
             last.map(|last| last.tau_commit)
         });
@@ -209,7 +216,8 @@ impl Merge {
             return Err(MergeError::OutOfOrder { journal, last: queue.delivered, position });
         }
         let all = transactions(&entry);
-        // The subscriber's position may lag behind its watermark, so skip what it has applied.
+        // After a restart, an entry that storage had applied only in part is delivered again. Skip
+        // its transactions at or below the watermark from which the merge started.
         let skipped = all.iter().take_while(|one| one.tau_commit <= queue.started_at).count();
         let mut last = queue.complete;
         for one in &all[skipped..] {
@@ -245,15 +253,16 @@ impl Merge {
         if closed.after <= queue.delivered {
             queue.complete = queue.complete.max(closed.up_to);
         } else if queue.closed.back().is_some_and(|last| last.after >= closed.after) {
-            // This closed timestamp arrived out of order. Insert it in position order, because it
-            // may still be the highest for its position.
+            // This closed timestamp arrived out of order. Insert it in the order of the `after`
+            // positions instead of dropping it, because it may take effect sooner than those behind
+            // it.
             let place = queue.closed.partition_point(|other| other.after <= closed.after);
             queue.closed.insert(place, closed);
         } else {
             queue.closed.push_back(closed);
         }
         if queue.closed.len() > MAX_WAITING_CLOSED_TIMESTAMPS {
-            // Drop the earliest: a later one implies it.
+            // Drop the earliest closed timestamp, because a later one implies it.
             queue.closed.pop_front();
         }
         Ok(())
@@ -261,8 +270,8 @@ impl Merge {
 
     /// Adds a closed timestamp that an adjudicator pushed while some commits below it may still
     /// have been in flight. It takes effect once the journal is complete up to `in_flight_up_to`.
-    /// Those commits have then been delivered, because no other closed timestamp covers them before
-    /// they are durable.
+    /// By then those commits have been delivered, because no other closed timestamp can cover a
+    /// commit that is not durable yet.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

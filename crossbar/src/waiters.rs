@@ -19,7 +19,8 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Returns `None` if there are too many waiters.
+    /// Registers a waiter for the watermark to reach `tau`. Returns `None` if there are too many
+    /// waiters.
     pub fn add(&mut self, tau: Timestamp, waker: Waker) -> Option<WaiterId> {
         if self.waiting.len() >= MAX_WAITERS {
             return None;

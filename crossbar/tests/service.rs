@@ -140,7 +140,7 @@ impl World {
 }
 
 #[test]
-fn commit_is_visible_after_one_close_request_per_other_journal() {
+fn commit_is_visible_after_each_other_journal_closes_its_timestamp_once() {
     let world = world(4);
     world.commit(2, 1, 150);
     world.wait_for(150).expect("reached");
@@ -174,7 +174,7 @@ fn watermark_reaches_the_last_commit_without_readers() {
 }
 
 #[test]
-fn failed_close_requests_and_applies_are_retried() {
+fn crossbar_retries_failed_timestamp_closes_and_storage_applies() {
     let world = world(2);
     world.adjudicators.failures.store(3, Ordering::SeqCst);
     *world.sink.failures.lock() = vec![
@@ -188,7 +188,7 @@ fn failed_close_requests_and_applies_are_retried() {
 }
 
 #[test]
-fn far_future_waiter_does_not_block_others() {
+fn watermark_wait_for_far_future_does_not_block_other_waits() {
     let world = world(2);
     world.adjudicators.at_most.store(200, Ordering::SeqCst);
     let mut far = world.crossbar.wait_for(Timestamp(10_000));
@@ -203,7 +203,7 @@ fn far_future_waiter_does_not_block_others() {
 }
 
 #[test]
-fn fatal_apply_error_fails_all_waits() {
+fn fatal_storage_error_fails_all_watermark_waits() {
     let world = world(2);
     *world.sink.failures.lock() = vec![ApplyError::Fatal { reason: "broken".to_owned() }];
     assert_eq!(world.wait_for(200), Err(WatermarkError::Stopped { reason: "broken".to_owned() }));
@@ -212,7 +212,7 @@ fn fatal_apply_error_fails_all_waits() {
 }
 
 #[test]
-fn stop_fails_pending_waits_after_one_was_dropped() {
+fn stopping_crossbar_fails_pending_watermark_waits() {
     let world = world(2);
     world.adjudicators.failures.store(usize::MAX / 2, Ordering::SeqCst);
     let mut dropped = world.crossbar.wait_for(Timestamp(900));
@@ -232,8 +232,8 @@ fn stop_fails_pending_waits_after_one_was_dropped() {
 fn concurrent_committers_all_see_their_own_commits() {
     const EACH: u64 = 400;
     let world = world(4);
-    // Timestamps increase, so each commit is above all closed timestamps, as with real
-    // adjudicators.
+    // All committers draw timestamps from one increasing counter, so each commit is above all
+    // closed timestamps, as with real adjudicators.
     let clock = AtomicU64::new(1_000);
     let journals: Vec<Mutex<u64>> = (0..4).map(|_| Mutex::new(0)).collect();
     let turn = Mutex::new(());
@@ -244,8 +244,9 @@ fn concurrent_committers_all_see_their_own_commits() {
                 for _ in 0..EACH / 8 {
                     let journal = committer % 4;
                     let tau = {
-                        // The lock delivers commits in timestamp order. Only timestamps up to the
-                        // newest commit are requested, so no commit falls below a closed one.
+                        // Holding `turn` makes the commits arrive in timestamp order. The crossbar
+                        // asks to close only timestamps up to the newest commit, so no later commit
+                        // falls below a closed timestamp.
                         let _turn = turn.lock();
                         let tau = clock.fetch_add(1, Ordering::SeqCst);
                         let mut position = journals[journal as usize].lock();
@@ -267,7 +268,8 @@ fn concurrent_committers_all_see_their_own_commits() {
 
 #[test]
 fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
-    // Storage is at 100, so the first transaction is a replay and causes no delivery.
+    // The watermark starts at 100, so the transaction at 50 counts as a replay and causes no
+    // delivery.
     for tau in [50, 150] {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
         let adjudicators = Arc::new(Adjudicators::default());

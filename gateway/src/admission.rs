@@ -22,7 +22,8 @@ struct Counts {
     by_address: HashMap<IpAddr, usize>,
     sessions: usize,
     by_role: HashMap<Oid, usize>,
-    /// Excludes superusers, who are exempt from database limits.
+    /// The number of sessions in each database. Superusers are not counted, because they are exempt
+    /// from database limits.
     by_database: HashMap<Oid, usize>,
     /// The token bucket for `connection_rate`: its tokens, and when it was last refilled.
     tokens: f64,
@@ -84,7 +85,8 @@ impl Admission {
         Some(UnauthenticatedSlot { admission: Arc::clone(self), address: tracked })
     }
 
-    /// Takes one token from the bucket, or fails with 53400.
+    /// Enforces the connection rate limit by taking one token from the token bucket. Fails with
+    /// 53400 if the bucket is empty.
     pub fn check_rate(&self) -> Result<(), SqlError> {
         let Some(rate) = self.rate.map(f64::from) else { return Ok(()) };
         let mut counts = self.counts.lock();
@@ -163,7 +165,7 @@ impl Admission {
     }
 }
 
-/// Counts an unauthenticated connection until it is dropped.
+/// Counts one connection as unauthenticated until this guard is dropped.
 pub struct UnauthenticatedSlot {
     admission: Arc<Admission>,
     address: Option<IpAddr>,

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mock_verifier_is_deterministic_per_user() {
+    fn mock_scram_verifier_is_deterministic_per_user() {
         let secret = [1; 32];
         assert_eq!(mock_verifier(&secret, "a"), mock_verifier(&secret, "a"));
         assert_ne!(mock_verifier(&secret, "a").salt, mock_verifier(&secret, "b").salt);

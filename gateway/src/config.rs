@@ -25,14 +25,15 @@ pub struct TlsIdentity {
     /// [`HbaRules::use_client_certificates`], it must request a client certificate without
     /// requiring one.
     pub server: Arc<rustls::ServerConfig>,
-    /// The chain as PEM, the server's own certificate first: channel binding hashes it.
+    /// The certificate chain in PEM format. The server's own certificate must come first, because
+    /// SCRAM channel binding hashes it.
     pub certificate_pem: Vec<u8>,
 }
 
-/// Limits and policies.
+/// The gateway's TLS, authentication and connection settings.
 #[derive(Clone)]
 pub struct GatewayConfig {
-    /// Required unless `insecure`.
+    /// The server's TLS identity. It is required unless `insecure` is set.
     pub tls: Option<TlsIdentity>,
     /// Allows plaintext and skips authentication. The caller must ensure that the listeners are on
     /// loopback.

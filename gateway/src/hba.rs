@@ -27,7 +27,8 @@ pub enum ClientCertificate {
     NotRequired,
     /// The certificate must be signed by the cluster's CA.
     VerifyCa,
-    /// As `VerifyCa`, and its common name must be the role's name.
+    /// The certificate must be valid as for `VerifyCa`, and its common name must be the role's
+    /// name.
     VerifyFull,
 }
 
@@ -62,7 +63,8 @@ const METHODS: &[(&str, Option<AuthMethod>)] = &[
     ("radius", None),
 ];
 
-/// The connection types, and whether a connection to the gateway can match each.
+/// The connection types of `pg_hba.conf`, each with whether a connection to the gateway can ever
+/// match it.
 const CONNECTIONS: &[(&str, bool)] = &[
     ("local", false),
     ("host", true),
@@ -82,7 +84,7 @@ pub struct Name {
 #[derive(Clone, Debug)]
 enum NameMatcher {
     All,
-    /// The database has the role's name.
+    /// Matches if the database has the same name as the role.
     SameUser,
     /// The role is a member of the role that has the database's name.
     SameRole,

@@ -20,7 +20,7 @@ fn message(output: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
 }
 
 fn text(output: &mut BytesMut, text: &str) {
-    // A C string ends at its first zero byte.
+    // Drop zero bytes, because one would end the C string early.
     output.extend(text.bytes().filter(|byte| *byte != 0));
     output.put_u8(0);
 }

@@ -37,12 +37,14 @@ pub enum ClientRequest {
 
 /// The properties of an established TLS connection.
 pub struct TlsInfo {
-    /// The SCRAM server for the certificate that this connection was given.
+    /// The server side of SCRAM, set up for channel binding to the certificate that this connection
+    /// uses.
     pub scram: ScramServerAuth,
     /// The TLS version and cipher suite.
     pub name: String,
-    /// `None` if the client sent no certificate. Otherwise the common name of its certificate, if
-    /// there is exactly one. The cluster's CA has signed the certificate.
+    /// `None` if the client sent no certificate. Otherwise the inner value is the certificate's
+    /// common name, or `None` unless it has exactly one. The certificate is known to be signed by
+    /// the cluster's CA.
     pub client: Option<Option<String>>,
 }
 

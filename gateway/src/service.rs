@@ -279,7 +279,8 @@ async fn handle_connection(
     drop(login_slot);
     match admitted {
         Ok(Some(mut admitted)) => {
-            // A drain that began during the login may have missed this session in the registry.
+            // If a drain began during the login, it may have run before this session was
+            // registered, so signal the session here.
             if *phase.borrow_and_update() != Phase::Open {
                 admitted.session.handle.stop(StopReason::Drain);
             }
@@ -391,8 +392,8 @@ async fn reject(
     let _ = tokio::time::timeout(LINGER, send_and_linger).await;
 }
 
-/// Negotiates TLS, and then logs in or handles a CancelRequest. Messages that must precede the
-/// session's first ParameterStatus are left in `output`.
+/// Negotiates TLS, and then logs the client in or handles its CancelRequest. Messages that must
+/// precede the session's first ParameterStatus are left unsent in `output`.
 async fn negotiate_and_log_in(
     shared: &Shared,
     peer: &mut PendingConnection,
@@ -498,7 +499,7 @@ async fn log_in(
         state.settings.insert(name, value);
     }
     if info.reads_only {
-        // Clients cannot change this parameter.
+        // Report a read-only listener as `in_hot_standby`, a parameter that clients cannot change.
         state.settings.insert(STANDBY.to_owned(), "on".to_owned());
     }
     state.reset_settings = state.settings.clone();

@@ -9,7 +9,8 @@ use session::connection::Keepalive;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// A dead peer is noticed after about a minute of silence.
+/// The default TCP keepalive settings. With them, a dead peer is noticed after about a minute of
+/// silence.
 const IDLE_SECONDS: u32 = 30;
 const INTERVAL_SECONDS: u32 = 10;
 const PROBES: u32 = 3;

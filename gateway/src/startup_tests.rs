@@ -75,7 +75,7 @@ fn startup_separates_user_database_options_and_settings() {
 }
 
 #[test]
-fn long_names_are_truncated_at_character_boundary() {
+fn long_startup_names_are_truncated_at_character_boundary() {
     let long = "ä".repeat(40);
     assert_eq!(startup(3 << 16, &[("user", &long)]).user, "ä".repeat(31));
 }
@@ -127,7 +127,7 @@ fn options_parameter_is_split_as_in_postgresql() {
 }
 
 #[test]
-fn decode_never_panics_on_mutated_packets() {
+fn startup_decoder_never_panics_on_mutated_packets() {
     let mut random = 7u64;
     for round in 0..50_000 {
         let mut body = packet(3 << 16, &[("user", "a"), ("options", "-c a=1")]);

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stale_login_is_terminated_after_catch_up() {
+    async fn login_against_stale_catalog_is_terminated_if_credentials_changed() {
         for (present, may_connect, expected) in [
             (Some(role("old")), true, StopReason::None),
             (Some(role("old")), false, StopReason::Terminate),

@@ -128,7 +128,8 @@ struct Appenders {
 #[derive(Default)]
 struct Next {
     index: u64,
-    /// The numbers of appends that are not yet started and not yet completed.
+    /// `to_start` counts the appends that have not been started, and `to_answer` those that have
+    /// not completed.
     to_start: u64,
     to_answer: u64,
     finished: Option<mpsc::Sender<()>>,

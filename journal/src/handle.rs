@@ -56,9 +56,10 @@ impl AppendPermit {
         let permit = AppendPermit { in_flight: in_flight.clone(), bytes };
         let appends = in_flight.appends.fetch_add(1, Ordering::AcqRel);
         let before = in_flight.bytes.fetch_add(bytes, Ordering::AcqRel);
-        // The byte limit does not apply to the only append in flight.
+        // An append may exceed the byte limit if no other append is in flight.
         let fits = appends < limits.appends && (before == 0 || before + bytes <= limits.bytes);
-        // A permit that does not fit is dropped here, which undoes both increments.
+        // If the append exceeds a limit, the permit is dropped here, which decrements the count and
+        // the bytes in flight again.
         fits.then_some(permit)
     }
 }
@@ -101,7 +102,8 @@ impl JournalHandle {
         machine: Arc<StateMachineShared>,
         log: &Log,
     ) -> (JournalHandle, mpsc::UnboundedReceiver<Submission>) {
-        // The permits bound the queue's length.
+        // The channel can be unbounded, because each queued append holds a permit, and the permits
+        // are limited.
         let (queue, receiver) = mpsc::unbounded_channel();
         let handle = JournalHandle {
             journal,
@@ -223,7 +225,7 @@ impl Submitter {
                         JournalError::Closed { reason: failure.to_string() }
                     }
                 };
-                // The caller may have stopped waiting.
+                // The send fails if the caller has stopped waiting, which is harmless.
                 let _ = reply.send(Err(error));
                 return;
             }

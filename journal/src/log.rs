@@ -97,9 +97,10 @@ const RESERVE_BYTES_MAX: u64 = 1 << 20;
 /// segment is zero-filled: a write to a block that is only preallocated would also update the file
 /// system's journal.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 8 << 20;
-/// The smallest useful segment: the header, the reserve and a few records.
+/// The smallest useful segment. It holds the header, the space reserved for votes and other
+/// metadata, and a few records.
 pub const SEGMENT_BYTES_MIN: u64 = 32 << 10;
-/// Offsets are 32 bits wide.
+/// The maximum size of a segment. Offsets within a segment must fit into 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 const _: () = assert!(SEGMENT_BYTES_MAX + (format::PAYLOAD_BYTES_MAX as u64) < u32::MAX as u64);
@@ -503,7 +504,8 @@ impl Log {
         self.shared.state.lock().refusal()
     }
 
-    /// Poisons the WAL, unless it already is.
+    /// Poisons the WAL with `failure`, so that it acknowledges no more writes. Does nothing if the
+    /// WAL has already failed.
     pub(crate) fn stop(&self, failure: LogFailure) {
         if self.shared.state.lock().failure.is_none() {
             self.shared.poison(failure);

@@ -16,7 +16,8 @@ use protocol::JournalId;
 use crate::group::types::JournalTypes;
 use crate::node::{Node, RunningGroup};
 
-/// A learner that lags by more entries is not promoted, because commits might have to wait for it.
+/// A learner that lags by more than this many entries is not promoted to voter, because commits
+/// might have to wait for it.
 pub const PROMOTION_LAG_MAX: u64 = 1_000;
 
 /// Why a membership change failed.
@@ -101,9 +102,9 @@ pub struct GroupStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remainder {
     Majority,
-    /// The survivors together have every committed entry.
+    /// Exactly half of the voters survive. Together they have every committed entry.
     Half,
-    /// Committed entries may be missing.
+    /// Fewer than half of the voters survive, so committed entries may be missing.
     Minority,
 }
 
@@ -148,7 +149,8 @@ impl Node {
             return Err(MembershipError::NotLeader { leader: status.leader });
         }
         let lag = member.lag.unwrap_or(u64::MAX);
-        // A learner that has never responded may belong to another cluster, or not exist.
+        // A learner that has never responded counts as lagging too far, because it may belong to
+        // another cluster or not exist.
         if !member.is_voter && lag > PROMOTION_LAG_MAX {
             return Err(MembershipError::Behind { node, lag });
         }
@@ -198,7 +200,7 @@ impl Node {
         Ok(())
     }
 
-    /// Fails where [`Node::declare_lost`] would, and changes nothing.
+    /// Checks whether [`Node::declare_lost`] would succeed, without changing anything.
     pub fn check_lost(
         &self,
         journal: JournalId,
@@ -287,7 +289,7 @@ impl Node {
             .iter()
             .flatten()
             .filter(|(node, _)| !lost_voters.includes(**node))
-            // The lag of a node that has not responded yet is unknown.
+            // Skip nodes that have not responded yet, because their lag is unknown.
             .filter_map(|(node, id)| Some((*node, id.as_ref()?.index + 1)))
             .collect();
         let members = membership.nodes().map(|(node, _)| Member {

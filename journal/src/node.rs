@@ -58,7 +58,7 @@ pub struct JournalConfig {
     /// The Raft election timeout. An election starts after about twice this time without a message
     /// from the leader.
     pub election_ms: u64,
-    /// When this node campaigns after the leader's process has exited.
+    /// This node's turn in the election that follows when the leader's process has exited.
     pub candidacy: Candidacy,
     /// The granularity of trimming, in positions.
     pub trim_stride: u64,
@@ -113,8 +113,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the WAL and starts the journals. Each comes with the position that the sink has
-    /// persisted, and delivery starts after it. Must be called within a tokio runtime.
+    /// Opens the WAL and starts the journals. `journals` pairs each journal with the position that
+    /// the sink has persisted; delivery starts after that position. Must be called within a tokio
+    /// runtime.
     pub async fn open(
         config: JournalConfig,
         files: Arc<dyn Files>,
@@ -268,8 +269,8 @@ impl Node {
         });
     }
 
-    /// The position to trim each journal to, so that the WAL keeps `bytes` and at most a few
-    /// segments more. Empty if the WAL is within that size.
+    /// Returns the position to which each journal must be trimmed so that the WAL keeps `bytes` and
+    /// at most a few segments more. The result is empty if the WAL is already within that size.
     pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
         let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
         let positions = self.running.iter().filter_map(|(journal, running)| {
@@ -303,17 +304,18 @@ impl Node {
     /// [`crate::LeaderState::hand_over`]. Does nothing on a follower.
     pub async fn step_down(&self, journal: JournalId, successor: u64) {
         if let Some(running) = self.running.get(&journal) {
-            // An error means that the group has stopped.
+            // The result is ignored, because the call fails only if the Raft group has stopped.
             let _ = running.raft.trigger().transfer_leader(successor).await;
         }
     }
 
-    /// See [`Log::progress`].
+    /// Samples the WAL's pending I/O without touching the disk. See [`Log::progress`].
     pub fn log_progress(&self) -> LogProgress {
         self.log.progress()
     }
 
-    /// See [`Log::retry_allocation`].
+    /// Retries a failed allocation of a WAL segment in the background. See
+    /// [`Log::retry_allocation`].
     pub fn retry_allocation(&self) {
         self.log.retry_allocation();
     }
@@ -369,8 +371,8 @@ fn raft_config(config: &JournalConfig) -> Config {
         // A leader that hears from no quorum stops sending for this long. If it can send but not
         // receive, the pause lets the followers elect another leader.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
-        // A restarted leader must begin a new term, because the state at the start of its old term
-        // is not persisted.
+        // A restarted leader must begin a new term, because its `Leadership` (the journal's state
+        // at the start of its old term) is not persisted.
         enable_leader_restore: Some(false),
         // Ticks drive heartbeats and elections. A single node needs neither, and should sleep when
         // idle.
@@ -379,7 +381,8 @@ fn raft_config(config: &JournalConfig) -> Config {
     }
 }
 
-/// Enables ticks while the group has other members, elects a sole member, and poisons the WAL if
+/// Reacts to changes of the group's membership: enables openraft's timer ticks while the group has
+/// other members, and starts an election if this node is the only member. Also poisons the WAL if
 /// the group stops unexpectedly.
 async fn follow_membership(
     raft: RaftGroup,

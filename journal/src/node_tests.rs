@@ -97,7 +97,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_after_spans_terms_and_retention_limits_trimming() {
+async fn journal_reader_reads_across_terms_and_retained_entries_are_not_trimmed() {
     let files = SimulatedFiles::new();
     for term in 0..3 {
         let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
@@ -189,7 +189,7 @@ async fn trim_frees_segments_and_keeps_unpersisted_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn back_pressure_delays_only_delivery() {
+async fn sink_back_pressure_delays_journal_delivery_but_not_appends() {
     let files = SimulatedFiles::new();
     for life in 0..3 {
         let sink = Arc::new(Sink::default());

@@ -80,9 +80,9 @@ impl Node {
         Some(self.running.get(&journal)?.machine.end())
     }
 
-    /// A position at or shortly before `position` that [`Node::read_after`] can start from, and the
-    /// timestamp of the last commit up to there, even if that commit was trimmed. `None` if
-    /// `position` was trimmed.
+    /// Returns a position at or shortly before `position` from which [`Node::read_after`] can
+    /// start, together with the timestamp of the last commit up to the returned position. That
+    /// commit itself may have been trimmed. Returns `None` if `position` was trimmed.
     pub fn trim_point_before(
         &self,
         journal: JournalId,

@@ -53,11 +53,12 @@ pub struct LogSummary {
     pub later_commits: u64,
 }
 
-/// The original entries of a journal, from the first one that the rewrite changes.
+/// The original entries at the end of a journal, starting with the first one that
+/// `StoppedLog::rewrite` changes.
 #[derive(Serialize, Deserialize)]
 pub struct Tail {
     after: Option<(u64, u64)>,
-    /// Term, index and payload.
+    /// The term, index and payload of each entry.
     entries: Vec<(u64, u64, Bytes)>,
 }
 
@@ -71,13 +72,13 @@ impl Tail {
     }
 }
 
-/// The configuration with which a journal continues.
+/// The Raft configuration with which a journal continues after its quorum was lost.
 pub struct Takeover {
     pub voter: u64,
     /// The ids of all survivors.
     pub members: BTreeSet<u64>,
-    /// The term of this node's configuration entry: above all earlier terms, different on each
-    /// node, and highest on the voter.
+    /// The term of the configuration entry that this node appends. It is above all earlier terms,
+    /// differs on each node, and is highest on the node `voter`.
     pub term: u64,
 }
 
@@ -116,8 +117,8 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
     Ok((summary, first_later))
 }
 
-/// The entry without its commits above the cut. One that loses all of them becomes a ceiling, to
-/// keep its position.
+/// Returns the entry without its commits above the timestamp `cut`. An entry that loses all its
+/// commits becomes a ceiling entry, so that it still occupies its position.
 fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
     let mut entry = from_log_entry(stored).map_err(io::Error::other)?;
     if let EntryPayload::Normal(proposal) = &entry.payload
@@ -199,8 +200,9 @@ impl StoppedLog {
         })
     }
 
-    /// Replaces the tail durably. May be repeated with the same arguments until a Raft group has
-    /// run on the log.
+    /// Durably rewrites the end of a journal after a lost quorum: removes the commits above `cut`
+    /// from `tail`, and makes `takeover.voter` the only voter. The call may be repeated with the
+    /// same arguments until a Raft group has run on the log.
     pub fn rewrite(
         &self,
         journal: JournalId,
@@ -216,7 +218,8 @@ impl StoppedLog {
             entries
                 .push(cut_entry(LogEntry { id, payload, decoded: None, reservation: None }, cut)?);
         }
-        // A node without entries has no configuration under which it could vote.
+        // If the log is empty, there is nothing to rewrite: a node without entries has no Raft
+        // configuration, so it cannot vote.
         let Some(last) = entries.last().map(|entry| entry.id).or(after) else { return Ok(()) };
         let voters = vec![BTreeSet::from([takeover.voter])];
         let membership = Membership::new_with_defaults(voters, takeover.members.iter().copied());
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn rewrite_is_idempotent_and_drops_commits_above_cut() {
+    fn quorum_recovery_rewrite_is_idempotent_and_drops_commits_above_cutoff() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config =
             JournalConfig { segment_bytes: 1 << 20, ..JournalConfig::single(directory.path()) };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// The shortest election timeout. A busy machine can pause for almost this long.
+/// The shortest election timeout. It cannot be lower, because a busy machine can pause for almost
+/// this long.
 const ELECTION_MS_MIN: u64 = 300;
 /// The longest election timeout, which bounds the failover time.
 const ELECTION_MS_MAX: u64 = 5_000;

@@ -21,10 +21,11 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// leader or the transfer has failed.
 pub type TransferGuard = Box<dyn Send>;
 
-/// A role whose state follows a journal's leadership.
+/// A component that keeps in-memory state on a journal's leader, and hands it over in a planned
+/// leader transfer.
 pub trait LeaderState: Send + Sync {
-    /// Stops changing the state and sends it to `to`. Resolves within a bounded time; the transfer
-    /// goes on even if sending failed.
+    /// Stops changing this component's state for `journal`, and sends the state to the next leader
+    /// `to`. Resolves within a bounded time; the transfer goes on even if sending failed.
     fn hand_over(self: Arc<Self>, journal: JournalId, to: u64) -> BoxFuture<TransferGuard>;
 }
 
@@ -36,12 +37,13 @@ enum Stage {
 
 #[derive(Default)]
 pub(crate) struct Transfers {
-    /// Weak, because the roles refer to the journals.
+    /// The components that hand over state in a transfer. The references are weak, because these
+    /// components themselves refer to the journals.
     roles: Mutex<Vec<Weak<dyn LeaderState>>>,
     active: Arc<Mutex<HashMap<JournalId, Stage>>>,
 }
 
-/// One journal's entry in [`Transfers::active`].
+/// A guard that removes one journal's entry from [`Transfers::active`] when dropped.
 struct Active(JournalId, Arc<Mutex<HashMap<JournalId, Stage>>>);
 
 impl Drop for Active {
@@ -51,7 +53,8 @@ impl Drop for Active {
 }
 
 impl Node {
-    /// Registers a role for all later transfers, until it is dropped.
+    /// Registers a component whose in-memory state must be handed over in every later leader
+    /// transfer. The registration ends when the component is dropped.
     pub fn add_leader_state(&self, role: Weak<dyn LeaderState>) {
         self.transfers.roles.lock().push(role);
     }
@@ -79,7 +82,8 @@ impl Node {
         };
         match earlier {
             Some(Stage::HandingOver) => return Ok(()),
-            // The first request to the successor may be lost.
+            // Ask the successor again to start its election, because the first request may have
+            // been lost.
             Some(Stage::Electing) => return start_election(raft, to).await,
             None => {}
         }
@@ -91,7 +95,8 @@ impl Node {
         self.transfers.active.lock().insert(journal, Stage::Electing);
         let elected = another_leads(raft.clone());
         runtime::spawn(async move {
-            // On timeout the roles resume if this node still leads.
+            // If no other node is elected in time, dropping the guards lets the components that
+            // handed over their state resume, provided that this node still leads.
             let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
             drop((guards, active));
         });

@@ -64,7 +64,8 @@ struct Cluster {
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
     election_ms: u64,
-    /// The nodes that have readers. Commit updates to all others are delayed.
+    /// The nodes that have readers. The leader delays sending a new commit index to all other
+    /// nodes.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
 }
 
@@ -202,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Nodes 1 to 3, all voters, one leading both journals.
+    /// Starts a cluster of three voters, nodes 1 to 3, in which one node leads both journals.
     async fn three() -> Cluster {
         Cluster::three_of(Cluster::new()).await
     }
@@ -296,7 +297,7 @@ async fn tls_group_survives_leader_crash_and_catches_up_by_log_and_snapshot() {
 
 /// Checks: F1
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_replaces_isolated_leader_but_not_for_isolated_follower() {
+async fn isolated_leader_is_replaced_but_isolated_follower_causes_no_election() {
     let cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     let term = cluster.members[&leader].node.status(FIRST).expect("a status").term;
@@ -354,7 +355,7 @@ async fn partition_replaces_isolated_leader_but_not_for_isolated_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_is_removed_and_foreign_learner_is_never_promoted() {
+async fn voter_is_removed_and_learner_from_another_cluster_is_never_promoted() {
     let cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     let member = &cluster.members[&leader];

@@ -66,7 +66,8 @@ pub fn record(run: u64, commits: &[TransactionId], changes: &mut Changes) -> Res
     })
 }
 
-/// Deletes a bounded number of rows from earlier seeding runs or beyond the outcome retention.
+/// Deletes a bounded number of the stored commit ids that are obsolete: those from before the
+/// latest seeding (`run`), and those older than the retention period of outcomes.
 pub fn expire(
     storage: &dyn ReadStorage,
     run: u64,
@@ -78,8 +79,8 @@ pub fn expire(
     old.into_iter().try_for_each(|row| changes.push(row.key, Change::Delete))
 }
 
-/// Whether one of a commit's attempts was applied here. The ids of all attempts contain the same
-/// time.
+/// Whether this cluster has applied a commit. `attempts` holds the transaction ids under which the
+/// commit was tried; all of them embed the same creation time.
 pub fn contains(storage: &dyn ReadStorage, run: u64, attempts: &[TransactionId]) -> Result<bool> {
     let Some(second) = attempts.first().and_then(|id| created_at(*id)) else { return Ok(false) };
     let rows =

@@ -17,22 +17,23 @@ use crate::state::Announcement;
 use crate::store::Record;
 use crate::timeline::TimelineId;
 
-/// A cluster without a summary for this long is shown as disconnected.
+/// A cluster that has sent no summary for this long is shown as disconnected.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(4);
 
-/// A cluster as one of its nodes describes it.
+/// The state of a cluster, as one of its nodes reports it to other clusters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
     pub announcement: Announcement,
     pub nodes: Vec<Node>,
-    /// For a standby: the timestamp up to which it has every commit of its checkpoint's timeline.
+    /// Set on a standby: the timestamp up to which it has applied every commit of the timeline that
+    /// it follows.
     pub complete: Option<Timestamp>,
     pub lag_seconds: Option<f64>,
     pub active_version: ClusterVersion,
     pub supported_version: ClusterVersion,
 }
 
-/// A summary forwarded by a third party, with its age.
+/// One cluster's summary as forwarded by another cluster or node, with the summary's age.
 pub type Relayed = (Summary, Duration);
 
 #[derive(Default)]
@@ -82,8 +83,8 @@ impl Peers {
     /// `None` means that they need no entries, and an empty map that they may need all.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        // A switching or fenced cluster must still read its own journals at the fork, so keep every
-        // entry even if no peer needs it.
+        // A former primary that is switching over or fenced must still read its own journals at the
+        // fork, so keep every entry even if no other cluster needs it.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }
@@ -122,7 +123,8 @@ impl Peers {
             .is_some_and(|best| Duration::from_nanos(now.nanos_since(best)) > limit)
     }
 
-    /// The latest known timeline, and all clusters with this one first.
+    /// Describes the global database: returns the latest known timeline and a list of all clusters,
+    /// in which this cluster comes first.
     pub fn clusters(
         &self,
         record: &Record,
@@ -176,9 +178,10 @@ mod tests {
     use crate::timeline::Checkpoint;
 
     /// The switchover's target was promoted and has passed the primary role on to a third cluster,
-    /// before the old primary has learned of either change.
+    /// before the old primary has learned of either change. The old primary must still keep its
+    /// journals.
     #[test]
-    fn switching_primary_retains_journals_when_its_target_is_in_a_later_timeline() {
+    fn primary_in_switchover_retains_journals_when_its_target_is_in_a_later_timeline() {
         let (own, target) = (Uuid::from_u128(1), Uuid::from_u128(2));
         let primary = State::first_primary(own, Default::default());
         let timeline = primary.timeline();

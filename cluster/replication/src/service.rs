@@ -58,7 +58,8 @@ use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
 /// A standby keeps its own journal entries for at least this long. It may be promoted at any
-/// moment, and other clusters then need those entries before it has next updated its retention.
+/// moment, and other clusters would then need those entries before it has recomputed how much to
+/// retain.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a starting primary waits to hear whether it has been replaced.
 const STARTUP_CHECK: Duration = Duration::from_secs(2);
@@ -68,15 +69,16 @@ pub struct Config {
     pub member: Arc<Member>,
     pub transport: TransportConfig,
     pub retention: Arc<Retention>,
-    /// How much journal this node can afford to keep for other clusters now.
+    /// Returns how many bytes of journal entries this node can currently afford to keep for other
+    /// clusters.
     pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The data directory is a copy. `identity` then has the copy's cluster id, not the original's.
     pub is_copy: bool,
     /// The cluster from whose archive the data directory was restored or cloned.
     pub restored_from: Option<Uuid>,
-    /// `--standby-of`.
+    /// The addresses given with `--standby-of`.
     pub upstream: Vec<String>,
-    /// `--seed-from`, with its key file.
+    /// The archive given with `--seed-from`, and its key file.
     pub seed_archive: Option<(Location, Option<PathBuf>)>,
     pub reader_addr: Option<String>,
     /// The folder for exports of lost transactions.
@@ -96,15 +98,18 @@ struct Progress {
 struct Memory {
     peers: Peers,
     local_peers: LocalPeers,
-    /// The applier's progress, and the uptime at which it last advanced.
+    /// How far the standby has applied the primary's commits, and the uptime at which that last
+    /// advanced.
     progress: Option<(Progress, Duration)>,
-    /// Why the primary cannot be followed.
+    /// The error that keeps this standby from following the primary, if any.
     error: Option<Error>,
     /// The clusters that have reported this cluster's removal.
     removal_informants: BTreeSet<Uuid>,
-    /// This node has received a summary or a batch from another cluster since its last report.
+    /// Whether this node has received a summary or a batch of commits from another cluster since it
+    /// last reported to the other nodes.
     has_peer_updates: bool,
-    /// A timestamp at which the last change of the record, apart from its checkpoint, is visible.
+    /// A timestamp at or after the last change of the replication record, not counting changes of
+    /// its checkpoint. Other nodes wait for this timestamp before they read the record again.
     changed_at: Timestamp,
     /// Two samples of this node's journal positions, taken about [`RECENT`] apart: the older one,
     /// the newer one, and the time of the newer one.
@@ -125,7 +130,7 @@ pub struct Replication {
     is_paused: AtomicBool,
     has_inherited_record: AtomicBool,
     epoch: AtomicU64,
-    /// Set once the node can commit.
+    /// A function that tells whether the node is ready. It is set once the node can commit.
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
@@ -204,17 +209,20 @@ impl Replication {
         runtime::spawn(self.clone().follow());
     }
 
-    /// Lets a fenced cluster export its lost transactions.
+    /// Installs the function that renders lost transactions as JSON and SQL, which a former primary
+    /// needs in order to export them.
     pub fn set_describer(&self, describer: Describer) {
         self.describer.get_or_init(|| describer);
     }
 
-    /// Lets other clusters cancel statements of this one.
+    /// Installs the function that delivers cancel requests from other clusters to this cluster's
+    /// sessions.
     pub fn set_canceller(&self, canceller: cancel::Canceller) {
         self.canceller.get_or_init(|| canceller);
     }
 
-    /// Enables `--skip-sequences`, which needs the catalog.
+    /// Installs the function that advances sequences for `--skip-sequences`. It is supplied from
+    /// outside because it needs the catalog.
     pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
         self.sequence_skipper.get_or_init(|| skipper);
     }
@@ -229,7 +237,8 @@ impl Replication {
         cancel::forward(&self, process_id, key).await;
     }
 
-    /// Replaces a copy's inherited record with that of a primary without standbys.
+    /// Makes a copied data directory independent: replaces the replication record that it inherited
+    /// with that of a primary without standbys.
     pub async fn detach(&self) -> Result<()> {
         copies::detach(&self.store, self.cluster_id()).await?;
         self.refresh()
@@ -259,8 +268,8 @@ impl Replication {
         self.record().is_some_and(|record| record.state.role() == ClusterRole::Seeding)
     }
 
-    /// Waits until the rows are consistent. Returns the argument for
-    /// [`Replication::until_reseeded`].
+    /// Waits until this cluster is not seeding, so that its rows are consistent. Returns the number
+    /// of the latest seeding, which the caller passes to [`Replication::until_reseeded`].
     pub async fn until_seeded(&self) -> u64 {
         let is_seeded = |record: &Record| record.state.role() != ClusterRole::Seeding;
         let record = self.until(|record| record.is_none_or(is_seeded)).await;
@@ -273,8 +282,8 @@ impl Replication {
         self.until(|record| record.is_some_and(|record| record.state.seeded().run != run)).await;
     }
 
-    /// The role as this node last read it, which may be stale. Only the [`crate::Gate`] is
-    /// authoritative.
+    /// Whether this cluster rejects writes, according to the role that this node last read. The
+    /// answer may be stale; only the [`crate::Gate`], which checks each commit, is authoritative.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only.load(Ordering::Relaxed)
     }
@@ -318,8 +327,8 @@ impl Replication {
     }
 
     fn uptime(&self) -> Duration {
-        // Add a year, so that subtracting the age of a relayed summary cannot underflow if the
-        // summary is older than this process.
+        // Add a year to the uptime. Callers subtract the age of another cluster's summary from it,
+        // which would underflow if the summary is older than this process.
         self.started.elapsed() + Duration::from_secs(86_400 * 365)
     }
 
@@ -343,8 +352,8 @@ impl Replication {
         }
     }
 
-    /// Reads the record from local storage, and updates journal retention, the RPO pause and the
-    /// cached role.
+    /// Reads the replication record from local storage. Then updates the cached role, how much of
+    /// the journals is retained, and whether commits are paused for the RPO limit.
     fn refresh(&self) -> Result<()> {
         let mut memory = self.memory.lock();
         if self.config.identity.role == membership::Role::Witness {
@@ -368,7 +377,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Replaces the cached record. Returns whether more than the checkpoint has changed.
+    /// Replaces the cached replication record. Returns whether anything other than its checkpoint
+    /// has changed.
     fn publish(&self, record: Record) -> bool {
         let before = self.record();
         if before.as_deref() == Some(&record) {

@@ -8,25 +8,28 @@ use archive::stream::{JournalReader, StreamPosition};
 use protocol::Timestamp;
 use protocol::journal::Position;
 
-/// A deliberate bug, which shows that the tests detect the loss of a rule.
+/// A deliberate bug that breaks one rule of the protocol, to show that the tests detect the
+/// violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// A standby takes over without waiting for the marker.
+    /// In a switchover, a standby becomes the primary without waiting for the marker.
     NoMarker,
-    /// A switching primary ignores the timeline of an announcement.
+    /// A primary that has stopped writes for a switchover ignores the timeline in another cluster's
+    /// announcement.
     NoEpochCheck,
-    /// A standby takes over at the marker of an earlier attempt.
+    /// A standby becomes the primary when it applies the marker of an earlier switchover attempt.
     AnyMarker,
-    /// A standby treats its checkpoint as equal to a fork whenever neither has a write after the
-    /// other's watermark.
+    /// A standby treats its checkpoint as equal to a timeline's fork whenever neither of the two
+    /// has a write above the other's watermark.
     CrossByTime,
-    /// A standby treats its checkpoint as equal to a fork whenever their last writes are equal,
-    /// without comparing their digests.
+    /// A standby treats its checkpoint as equal to a timeline's fork whenever their last writes
+    /// have the same timestamp, without comparing their digests.
     CrossByLastWrite,
-    /// A switching primary accepts a fork with its marker, without checking the fork against its
-    /// journals.
+    /// A primary that has stopped writes for a switchover accepts any fork that carries its marker,
+    /// without checking the fork against its own journals.
     UncheckedFork,
-    /// A stream continues wherever the journals reach its position.
+    /// A standby's stream continues from any position that the primary's journals have reached,
+    /// without a check that the position is on the primary's history.
     OnlyPositions,
     /// A standby does not store that it was removed.
     ForgetRemoval,
@@ -37,8 +40,8 @@ thread_local! {
     static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
 }
 
-/// Makes this thread run blocking work inline, which keeps a run deterministic, and enables the
-/// mutation.
+/// Marks this thread as simulated, so that blocking work runs inline and the simulation stays
+/// deterministic. Also enables `mutation`, a deliberate bug that the simulation must detect.
 pub fn enter(mutation: Option<Mutation>) {
     IS_SIMULATED.set(true);
     MUTATION.set(mutation);
@@ -52,7 +55,8 @@ pub(crate) fn is_mutated(mutation: Mutation) -> bool {
     MUTATION.get() == Some(mutation)
 }
 
-/// The history check of [`Mutation::OnlyPositions`].
+/// Checks a standby's stream position in the deliberately faulty way of
+/// [`Mutation::OnlyPositions`]: by journal positions alone.
 pub(crate) fn compare_positions(
     position: &StreamPosition,
     journals: &dyn JournalReader,

@@ -26,7 +26,8 @@ use uuid::Uuid;
 use crate::simulated::{Mutation, is_mutated};
 use crate::timeline::{Attempt, Checkpoint, Timeline, TimelineId};
 
-/// A cluster that has missed more timelines than this copies the rows again.
+/// The maximum number of timelines that a cluster remembers. A standby that has missed more than
+/// this must copy all rows again.
 const MAX_TIMELINES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -56,14 +57,15 @@ pub struct Announcement {
 pub enum Step {
     /// There is nothing to do, because this cluster is the primary.
     Lead,
-    /// Export the commits of the cluster's own timeline after `since`.
+    /// Export the commits after `since` that this former primary made on its own timeline and lost
+    /// in a failover.
     Export {
         epoch: u64,
         since: StreamPosition,
     },
     Seed,
-    /// Stream commits, starting at `from`. If that timeline has ended, `until` is its fork, where
-    /// the stream stops.
+    /// Stream commits, starting at `from`. If the timeline of `from` has ended, the stream stops at
+    /// `until`, the timestamp at which the next timeline forked from it.
     Stream {
         from: Checkpoint,
         until: Option<Timestamp>,
@@ -74,7 +76,8 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForkCheck {
     OnHistory,
-    /// The old primary was rolled back, so its rows may differ from those of the fork.
+    /// The fork is not on the old primary's history. Its data directory was rolled back, so its
+    /// rows may differ from the rows at the fork.
     Diverged,
     /// The journals no longer reach back to the fork, but the old primary's marker is the fork's.
     /// The old primary therefore has no commit that the new primary lacks.
@@ -89,11 +92,11 @@ pub struct Export {
     pub transactions: u64,
 }
 
-/// Describes the last time that this cluster copied its primary's rows. The outcomes of earlier
-/// commits are unknown.
+/// Describes the last time that this cluster copied its primary's rows. This cluster does not know
+/// the outcomes of transactions that committed before that copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seeded {
-    /// The number of the seeding run. It is incremented when a run begins.
+    /// Identifies the latest seeding. The number is incremented each time that seeding begins.
     pub run: u64,
     pub source_time: Timestamp,
     pub local_time: Timestamp,
@@ -102,22 +105,25 @@ pub struct Seeded {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
     cluster: Uuid,
-    /// Each timeline is the parent of the next. Empty until a new standby has reached the primary.
+    /// The timelines of the global database, oldest first; each one forked from the one before.
+    /// Empty until a new standby has reached the primary.
     history: Vec<Timeline>,
     role: Role,
     attempts: u64,
-    /// Set while this standby's last attempt is pending.
+    /// The deadline of this standby's switchover request, while one is pending.
     request_deadline: Option<Timestamp>,
-    /// Each standby's last cancelled attempt, so that a late copy of its request does not stop
-    /// writes again.
+    /// For each standby, the number of its last cancelled switchover attempt. A late copy of that
+    /// attempt's request must not stop writes again.
     #[serde(default)]
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
     export: Option<Export>,
-    /// The watermark of a checkpoint that the primary has found not to be on its history.
+    /// The watermark of this standby's checkpoint, if the primary has reported that the checkpoint
+    /// is not on the primary's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged_at: Option<Timestamp>,
-    /// Stored in a row of its own, because it changes with every batch.
+    /// The standby's checkpoint. It is not serialized here but stored in a row of its own, because
+    /// it changes with every applied batch.
     #[serde(skip)]
     checkpoint: Option<Checkpoint>,
 }
@@ -152,14 +158,14 @@ impl State {
         State { history, role: Role::Primary, ..State::new_standby(cluster) }
     }
 
-    /// The state of a detached copy: the first primary of a new global database, starting with this
-    /// cluster's rows.
+    /// The state of a copied data directory that is made independent of the original cluster. It is
+    /// the first primary of a new global database, and starts with the copied rows.
     pub fn detached(&self, cluster: Uuid, start: StreamPosition) -> State {
         State { seeded: self.seeded, ..State::first_primary(cluster, start) }
     }
 
-    /// The state that a copied data directory uses under the id `cluster`. It keeps the role, but
-    /// belongs to a global database with no other clusters.
+    /// The state of a copied data directory that runs under the new cluster id `cluster`. It keeps
+    /// the original's role, but belongs to a global database with no other clusters.
     pub fn of_copy(&self, cluster: Uuid) -> State {
         if self.is_writable() {
             return self.detached(cluster, StreamPosition::default());
@@ -183,9 +189,10 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster began the timeline of the checkpoint `at`, and was later rolled back to
-    /// before that timeline's start. Checking the journals misses such a rollback if it lost no
-    /// commit before the start, or if the checkpoint has no journal heads.
+    /// Whether this cluster, as a primary, began the timeline of the checkpoint `at`, and its data
+    /// directory was later rolled back to before that timeline's start. A check of the journals
+    /// alone misses such a rollback if no commit before the start was lost, or if the checkpoint
+    /// has no journal heads.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -260,7 +267,8 @@ impl State {
         }
     }
 
-    /// The fork of the timeline that completes this cluster's switchover, if `peer` announces one.
+    /// If `peer` announces a new timeline that completes this primary's switchover, returns that
+    /// timeline's fork.
     pub fn switchover_fork<'a>(&self, peer: &'a Announcement) -> Option<&'a Checkpoint> {
         let marker = self.marker()?;
         let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
@@ -268,12 +276,12 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns the state after a peer's announcement; like all transitions, `None` if nothing
-    /// changes.
+    /// Returns the state after another cluster's announcement. Like all transitions, it returns
+    /// `None` if nothing changes.
     ///
     /// `check` is the result of looking for the switchover's [fork](State::switchover_fork) in this
-    /// cluster's journals. A switchover does not end without it, because a rolled-back primary can
-    /// commit a second marker for the same attempt.
+    /// cluster's journals. A switchover cannot complete without that check, because a primary whose
+    /// data directory was rolled back can commit a second marker for the same switchover attempt.
     pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
@@ -319,7 +327,8 @@ impl State {
         if let (Role::Primary | Role::Switching(_), Some(own)) = (&self.role, own) {
             (self.role, self.checkpoint) = match switchover {
                 Some((fork, ForkCheck::OnHistory)) => (Role::Standby, Some(fork.clone())),
-                // A standby without a checkpoint seeds again.
+                // The fork is no longer in this cluster's journals, so drop the checkpoint. A
+                // standby without a checkpoint seeds again.
                 Some((_, ForkCheck::Trimmed)) => (Role::Standby, None),
                 Some((_, ForkCheck::Diverged)) | None => {
                     (Role::Fenced { own: Box::new(own), is_exported: false }, None)
@@ -390,7 +399,7 @@ impl State {
         (self.role == Role::Standby).then(|| State { attempts, request_deadline, ..self.clone() })
     }
 
-    /// Cancels a request whose deadline has passed.
+    /// Cancels this standby's switchover request if its deadline has passed.
     pub fn expire(&self, now: Timestamp) -> Option<State> {
         self.request_deadline
             .filter(|deadline| *deadline <= now)
@@ -408,8 +417,8 @@ impl State {
         (self.request_deadline.is_some() && has_marker).then(|| self.promote(fork, start, false))
     }
 
-    /// Promotes the cluster with the rows that it has. A switching primary can do this too, if its
-    /// target is lost.
+    /// Promotes this cluster to primary with the rows that it has. A primary that has stopped
+    /// writes for a switchover can fail over too, in case the switchover's target is lost.
     pub fn fail_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = match self.role {
             Role::Standby => self.checkpoint.clone()?,
@@ -434,8 +443,8 @@ impl State {
         }
     }
 
-    /// Records that the commits after `since` are exported. If none of them wrote replicated rows,
-    /// the cluster need not seed again.
+    /// Records that a fenced former primary has exported its lost commits, those after `since`. If
+    /// none of them wrote replicated rows, the cluster need not seed again.
     pub fn exported(
         &self,
         since: &StreamPosition,
@@ -455,8 +464,9 @@ impl State {
         })
     }
 
-    /// Drops the checkpoint or skips the export, so that the cluster seeds again and loses the
-    /// commits that the primary lacks.
+    /// Gives up the commits that this cluster has and the primary lacks, so that the cluster seeds
+    /// again. A standby drops its checkpoint, and a fenced former primary skips the export of its
+    /// lost commits.
     pub fn discard(&self) -> Option<State> {
         let role = match &self.role {
             Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },
@@ -466,7 +476,8 @@ impl State {
         Some(State { role, request_deadline: None, checkpoint: None, ..self.clone() })
     }
 
-    /// Starts a seeding run, which ends any earlier one.
+    /// Begins seeding under a new number, which invalidates any earlier seeding that is still in
+    /// progress.
     pub fn begin_seeding(&self) -> Option<State> {
         matches!(self.next_step(), Step::Seed | Step::Stream { .. }).then(|| State {
             role: Role::Seeding,

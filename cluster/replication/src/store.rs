@@ -51,7 +51,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Replaces the state. After a promotion, the directory gets a revision of the new timeline.
+    /// Returns this record with a new state. If the new state makes this cluster the primary of a
+    /// new timeline, the directory of member clusters gets a revision on that timeline.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -70,8 +71,8 @@ impl Record {
         self.directory.is_removed(self.state.cluster())
     }
 
-    /// The other clusters, including a primary that this cluster's copy of the directory does not
-    /// list yet.
+    /// The ids of the other clusters in the global database. The primary is included even if this
+    /// cluster's directory of members does not list it yet.
     pub fn others(&self) -> impl Iterator<Item = Uuid> {
         let (members, primary) = (self.directory.members(), self.state.timeline().primary);
         let unlisted = Some(primary).filter(|id| !id.is_nil() && !members.contains_key(id));
@@ -113,7 +114,8 @@ pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Option<Record>>
     Ok(Some(Record { state, directory: decode(&directory)? }))
 }
 
-/// The writes that turn one record into the other, and the schema change that goes with them.
+/// The writes that change the stored replication record from `before` to `after`, and the schema
+/// change that must be committed with them.
 pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, Vec<SchemaUse>) {
     let write = |key, value| Write { key, value, class: None };
     let mut writes = vec![Write {
@@ -139,7 +141,7 @@ pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, V
     (writes, vec![SchemaUse::Definition(REPLICATION_TABLE)])
 }
 
-/// Runs reads of storage or journals from async code.
+/// Runs blocking `work`, such as a read of storage or a journal, from async code.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -152,13 +154,13 @@ pub async fn blocking<T: Send + 'static>(
 /// The result of [`Store::update`].
 pub struct Updated {
     pub record: Option<Record>,
-    /// `None` if there was nothing to change.
+    /// The id and timestamp of the commit; `None` if there was nothing to change.
     pub commit: Option<(TransactionId, Timestamp)>,
 }
 
 pub struct Store {
     pub source: Source,
-    /// The commit path without the [`crate::Gate`].
+    /// Submits commits directly, bypassing the [`crate::Gate`] that fences writes on a standby.
     pub commits: Arc<dyn Commit>,
     pub clock: Arc<dyn Clock>,
     pub version: ActiveVersion,
@@ -183,7 +185,8 @@ impl Store {
         Ok(self.source.storage.written_at(&key(STATE))?)
     }
 
-    /// Whether `position` has no journal heads although the cluster version supports them.
+    /// Whether `position` lacks the timestamp of each journal's last commit (the heads), although
+    /// the cluster version supports storing them.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }

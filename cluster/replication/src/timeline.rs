@@ -33,15 +33,15 @@ pub struct Timeline {
     pub start: StreamPosition,
 }
 
-/// One attempt of a standby to take over.
+/// Identifies one attempt of a standby to become the primary by a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Attempt {
     pub target: Uuid,
     pub number: u64,
 }
 
-/// A database state, as a prefix of a timeline. It must be the last field of any postcard message
-/// that contains it.
+/// Identifies a database state by a timeline and a position on it. A `Checkpoint` must be the last
+/// field of any postcard message that contains it, because its own last field may be absent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub timeline: TimelineId,
@@ -49,10 +49,11 @@ pub struct Checkpoint {
     /// The timestamp of the last replicated write, switchover marker or snapshot; zero at the start
     /// of a timeline. No replicated row was written between this timestamp and `position`.
     pub last_write: Timestamp,
-    /// Set if writes were stopped for a switchover at the position.
+    /// The switchover attempt for which the primary stopped writes at this position, if there is
+    /// one.
     pub marker: Option<Attempt>,
-    /// The digest of the journal heads at `last_write`, or at the timeline's start. `None` before
-    /// cluster version 3.
+    /// A hash of each journal's last commit timestamp (the heads), taken at `last_write` or at the
+    /// timeline's start. `None` before cluster version 3.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -61,7 +62,8 @@ pub struct Checkpoint {
     pub write_digest: Option<u64>,
 }
 
-/// postcard has no field names, so a missing last field shows as an unexpected end of the message.
+/// Deserializes the optional last field of a `Checkpoint`. postcard has no field names, so a
+/// message without the field just ends early, and that error is read as `None`.
 fn trailing_digest<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match deserializer.is_human_readable() {
         true => Option::deserialize(deserializer),
@@ -82,16 +84,17 @@ impl Checkpoint {
         Checkpoint { timeline, position, last_write, marker: None, write_digest }
     }
 
-    /// Records that the last commit of the position is a replicated write or a marker.
+    /// Records that the last commit at this checkpoint's position is a replicated write or a
+    /// switchover's marker.
     pub fn record_write(&mut self) {
         self.last_write = self.position.watermark;
         self.write_digest = self.position.heads.digest();
     }
 
-    /// Whether this checkpoint and `other`, which must be of the same timeline, are known to have
-    /// the same rows. Their digests are compared as well as their last writes, because after a
-    /// rollback a primary may have lost an earlier write in another journal, or begun the timeline
-    /// again.
+    /// Whether this checkpoint and `other`, which must be on the same timeline, are known to have
+    /// the same rows. Equal last writes are not enough, so the digests are compared too: a primary
+    /// that was rolled back may have lost an earlier write in another journal, or begun the
+    /// timeline again.
     pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
         let digests = self.write_digest.zip(other.write_digest);
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)

@@ -19,7 +19,7 @@ use crate::timeline::Checkpoint;
 
 /// A message is sent in pieces of this size, each after a byte that says whether it is the last.
 const PIECE_BYTES: usize = 256 << 10;
-/// Twice the largest journal entry.
+/// The maximum size of a message between clusters: twice the largest journal entry.
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,20 +28,23 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Header {
     pub global_id: Uuid,
     pub from: Uuid,
-    /// `None` for a request to an address from `--standby-of`, whose cluster is unknown.
+    /// The id of the receiving cluster; `None` for a request to an address from `--standby-of`,
+    /// whose cluster id is unknown.
     pub to: Option<Uuid>,
     pub supported_version: ClusterVersion,
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
-    /// Answered with a [`Description`]. It changes nothing.
+    /// Asks which global database the cluster belongs to. It is answered with a [`Description`] and
+    /// changes nothing.
     Describe,
-    /// Answered with an [`Exchanged`].
+    /// Sends this cluster's summary to another cluster, which answers with an [`Exchanged`].
     Exchange { header: Header, summary: Box<Summary>, revision: Revision, wants_others: bool },
-    /// A client's CancelRequest. Answered with nothing.
+    /// Forwards a client's CancelRequest. The reply is empty.
     Cancel { header: Header, process_id: i32, key: Vec<u8> },
-    /// The sender has removed the receiver. Answered with nothing. From cluster version 3.
+    /// Tells the receiving cluster that the sender has removed it from the global database. The
+    /// reply is empty. Requires cluster version 3.
     Removal { header: Header },
 }
 
@@ -57,7 +60,7 @@ pub struct Exchanged {
 pub struct Description {
     pub global_id: Uuid,
     pub version: ClusterVersion,
-    /// In order: table ids contain an index into this list.
+    /// The home regions. Their order matters, because table ids contain an index into this list.
     pub home_regions: Vec<String>,
     pub clusters: Vec<Uuid>,
 }
@@ -89,9 +92,11 @@ pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Resu
 /// The body that opens a stream.
 #[derive(Serialize, Deserialize)]
 pub enum Subscription {
-    /// Answered with [`Message::Batch`]es.
+    /// Asks for the commits after `from`. The primary answers with a stream of
+    /// [`Message::Batch`]es.
     Commits { header: Header, from: Checkpoint, until: Option<Timestamp> },
-    /// Answered with [`Message::Snapshot`], then the replies to each [`Message::Digest`].
+    /// Starts seeding. The primary answers with [`Message::Snapshot`], and then replies to each
+    /// [`Message::Digest`] that the standby sends.
     Rows { header: Header },
 }
 
@@ -114,7 +119,7 @@ pub enum Message {
         size_bytes: usize,
         hash: u128,
     },
-    /// The primary's rows match the digest.
+    /// The primary's rows in the range match the digest that the standby sent.
     Same,
     /// All rows of the primary in a part of the digest's range.
     Rows {
@@ -196,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_check_needs_version_2_and_support_for_the_primarys_version() {
+    fn standby_needs_primary_at_cluster_version_2_or_later_that_it_supports() {
         let refusal = |active, supported| {
             let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
             checked.err().map(|error| error.to_string())

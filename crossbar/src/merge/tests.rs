@@ -86,7 +86,7 @@ fn pushed_closed_timestamp_waits_for_commits_in_flight() {
 }
 
 #[test]
-fn restart_skips_the_released_part_of_an_entry() {
+fn merge_skips_already_applied_transactions_of_an_entry_after_restart() {
     let start = BTreeMap::from([(JournalId(0), Position(6)), (JournalId(1), Position(0))]);
     let mut merge = Merge::new(&start, Timestamp(100));
     merge.deliver(JournalId(0), Position(7), entry(&[90, 110])).expect("valid");
@@ -99,11 +99,11 @@ fn restart_skips_the_released_part_of_an_entry() {
 }
 
 #[test]
-fn merge_reports_contract_violations() {
+fn merge_rejects_invalid_journal_input() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     merge.close(closed(0, 200, 0)).expect("valid");
-    // A replayed commit may be below the initial watermark, but not between it and a closed
-    // timestamp.
+    // A commit at or below the initial watermark (100) would be skipped as a replay. One between
+    // that watermark and the closed timestamp (200) is an error.
     assert!(matches!(
         merge.deliver(JournalId(0), Position(1), entry(&[150])),
         Err(MergeError::CommitBelowComplete { .. })
@@ -227,7 +227,7 @@ fn merged_history_is_independent_of_arrival_order() {
 }
 
 #[test]
-fn newest_finds_a_commit_before_a_ceiling_entry() {
+fn merge_finds_newest_commit_when_last_entry_is_a_ceiling() {
     let mut merge = Merge::new(&journals(2), Timestamp(100));
     merge.deliver(JournalId(0), Position(1), entry(&[110])).expect("valid");
     let ceiling = Arc::new(JournalEntry::Ceiling(Timestamp(300)));

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::*;
 
 #[tokio::test]
-async fn w1_plaintext_after_ssl_request_is_rejected() {
+async fn plaintext_after_ssl_request_is_rejected() {
     let server = serve(|_| {});
     let mut raw = RawClient::plain(&server).await;
     let mut bytes = packet(SSL_REQUEST, &[]);
@@ -17,7 +17,7 @@ async fn w1_plaintext_after_ssl_request_is_rejected() {
 }
 
 #[tokio::test]
-async fn w1_plaintext_during_tls_handshake_starts_no_session() {
+async fn plaintext_during_tls_handshake_starts_no_session() {
     let server = serve(|_| {});
     let mut raw = RawClient::plain(&server).await;
     raw.send(&packet(SSL_REQUEST, &[])).await;
@@ -29,7 +29,7 @@ async fn w1_plaintext_during_tls_handshake_starts_no_session() {
 }
 
 #[tokio::test]
-async fn w2_repeated_encryption_request_is_rejected() {
+async fn repeated_encryption_request_is_rejected() {
     let server = insecure();
     let mut raw = RawClient::plain(&server).await;
     raw.send(&packet(GSS_REQUEST, &[])).await;
@@ -47,7 +47,7 @@ async fn w2_repeated_encryption_request_is_rejected() {
 }
 
 #[tokio::test]
-async fn w4_invalid_length_closes_connection() {
+async fn invalid_packet_length_closes_connection() {
     let server = serve(|_| {});
     for length in [0u32, 4, 7, 10_001, 0x7fff_ffff, 0x8000_0000, u32::MAX] {
         let mut raw = RawClient::plain(&server).await;
@@ -62,7 +62,7 @@ async fn w4_invalid_length_closes_connection() {
 }
 
 #[tokio::test]
-async fn w5_gateway_survives_mutated_startup_packets() {
+async fn gateway_survives_mutated_startup_packets() {
     let server = insecure();
     let good = startup(0, &[("user", "ann"), ("database", "shop")]);
     let mut random = 3u64;
@@ -81,7 +81,7 @@ async fn w5_gateway_survives_mutated_startup_packets() {
 }
 
 #[tokio::test]
-async fn w6_only_sasl_responses_are_accepted_before_authentication() {
+async fn only_sasl_responses_are_accepted_before_authentication() {
     let server = serve(|_| {});
     for kind in b"QPBEDSHCXFdcf\0\xff" {
         let mut raw = RawClient::tls(&server, false, None).await.expect("TLS");
@@ -105,7 +105,7 @@ async fn w6_only_sasl_responses_are_accepted_before_authentication() {
 }
 
 #[tokio::test]
-async fn w7_w8_plaintext_startup_gets_fixed_error_when_tls_is_required() {
+async fn plaintext_startup_gets_fixed_error_when_tls_is_required() {
     let server = serve(|_| {});
     let mut texts = Vec::new();
     for user in ["ann", "nobody"] {
@@ -146,7 +146,7 @@ async fn direct_tls_requires_alpn() {
 }
 
 #[tokio::test]
-async fn w10_cancel_requires_key_of_live_session() {
+async fn cancel_requires_key_of_live_session() {
     let server = insecure();
     for (minor, length) in [(0, 4), (1, 4), (2, 32), (7, 32)] {
         let mut session = RawClient::plain(&server).await;

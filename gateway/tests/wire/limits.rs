@@ -12,8 +12,8 @@ use crate::support::*;
 /// Raises the soft open-file limit, which is 1,024 for most users, because both ends of each
 /// connection are in this process.
 ///
-/// Under `cargo test` the tests share that limit and the resident memory, so the guard admits one
-/// such test at a time.
+/// Under `cargo test` all tests share that limit and the resident memory, so the returned guard
+/// lets only one test with many connections run at a time.
 async fn allow_connections(count: u64) -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let mut files = getrlimit(Resource::Nofile);
@@ -32,7 +32,7 @@ fn resident_bytes() -> usize {
 }
 
 #[tokio::test]
-async fn w3_authentication_deadline_applies_in_every_phase() {
+async fn authentication_deadline_applies_in_every_phase() {
     let server = serve(|config| config.authentication_deadline = Duration::from_millis(600));
     let started = Instant::now();
     let mut silent = RawClient::plain(&server).await;
@@ -58,7 +58,7 @@ async fn w3_authentication_deadline_applies_in_every_phase() {
 }
 
 #[tokio::test]
-async fn w3_stalled_clients_do_not_block_logins() {
+async fn stalled_clients_do_not_block_logins() {
     let _turn = allow_connections(2_000).await;
     let server = serve(|_| {});
     let mut stalled = Vec::new();
@@ -81,7 +81,7 @@ async fn w3_stalled_clients_do_not_block_logins() {
 
 /// Checks: B1.
 #[tokio::test]
-async fn w4_declared_length_allocates_no_memory() {
+async fn declared_packet_length_allocates_no_memory() {
     let _turn = allow_connections(1_000).await;
     let server = insecure();
     let before = resident_bytes();

@@ -55,7 +55,7 @@ async fn failed_logins_are_indistinguishable() {
 }
 
 #[tokio::test]
-async fn w7_channel_binding_cannot_be_stripped_or_forged() {
+async fn channel_binding_cannot_be_stripped_or_forged() {
     let server = serve(|_| {});
     let bound = || ChannelBinding::tls_server_end_point(end_point(&server));
     let cases = [

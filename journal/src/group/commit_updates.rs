@@ -23,7 +23,8 @@ use tokio::time::Sleep;
 
 use super::types::JournalTypes;
 
-/// The longest delay. A journal is busy while its entries are closer together than this.
+/// The longest time for which the leader delays telling a follower about a new commit index. A
+/// journal counts as busy while its entries are less than this time apart.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 
 type Append = AppendEntriesRequest<JournalTypes>;
@@ -33,13 +34,15 @@ pub(crate) struct CoalescedAppends<S> {
     input: Fuse<S>,
     follower: u64,
     reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    /// Restarted by every append that carries entries.
+    /// A timer that every append with entries restarts. If it has not expired when the next entries
+    /// arrive, the journal is busy.
     quiet_timer: Option<Pin<Box<Sleep>>>,
     is_busy: bool,
 }
 
 impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
-    /// Without `reading_nodes`, nothing is delayed.
+    /// Wraps the stream of appends to `follower`. If `reading_nodes` is `None`, no commit index
+    /// update is ever delayed.
     pub fn new(
         input: S,
         follower: u64,
@@ -64,7 +67,8 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         Some(append)
     }
 
-    /// Returns the next append with entries, or the latest commit update when that is due.
+    /// Holds back `append` if it only carries a new commit index. Returns the next append that has
+    /// entries, or the latest commit index update once that can wait no longer.
     async fn delay(&mut self, mut append: Append) -> Append {
         let Some(reading_nodes) = &mut self.reading_nodes else { return append };
         let has_readers = reading_nodes.wait_for(|nodes| nodes.contains(&self.follower));
@@ -121,7 +125,8 @@ mod tests {
         (append.entries.len(), append.leader_commit.expect("set").index, begun.elapsed())
     }
 
-    /// A stream that has sent two entries, `gap` apart.
+    /// Returns a stream of appends that has already sent two entries, with a pause of `gap` before
+    /// each.
     async fn after_entries(gap: Duration) -> (Leader, Output) {
         let (input, receiver) = unbounded();
         let leader = Leader { input, reading_nodes: watch::Sender::new(BTreeSet::from([3])) };
@@ -135,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_updates_are_coalesced_and_sent_after_delay() {
+    async fn commit_index_updates_are_coalesced_and_sent_after_delay() {
         let (leader, mut output) = after_entries(DELAY_MAX / 2).await;
         for (entries, committed) in [(0, 1), (0, 2), (1, 2), (0, 3), (0, 4)] {
             leader.send(entries, committed);
@@ -149,14 +154,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_update_is_immediate_on_quiet_journal() {
+    async fn commit_index_update_is_immediate_on_quiet_journal() {
         let (leader, mut output) = after_entries(DELAY_MAX).await;
         leader.send(0, 1);
         assert_eq!(next(&mut output).await, (0, 1, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_update_is_immediate_once_follower_has_readers() {
+    async fn commit_index_update_is_immediate_once_follower_has_readers() {
         let (leader, mut output) = after_entries(Duration::ZERO).await;
         leader.send(0, 1);
         {

@@ -67,7 +67,8 @@ impl SyncState {
         (!is_reported).then_some(common_prefix)
     }
 
-    /// The last entry that both nodes have synced, if both logs end in the leader's term.
+    /// The last entry that both this node and the leader have synced. `None` unless the last synced
+    /// entry of each is from the leader's current term.
     fn common_prefix(&self) -> Option<Synced> {
         let leader = self.leader?;
         let (theirs, own) = (entry_id(&leader.last), entry_id(&self.own?));
@@ -128,7 +129,8 @@ async fn commit_locally(raft: &RaftGroup, next_commit: Option<Synced>) {
         leader_commit: Some(last),
     };
     metrics::counter!("quorate_journal_early_total").increment(1);
-    // Raft rejects the request if this node follows a newer leader by now.
+    // The result is ignored: Raft rejects the request if this node follows a newer leader by now,
+    // which is harmless.
     let _ = raft.append_entries(request).await;
 }
 

@@ -24,9 +24,9 @@ use crate::node::RaftGroup;
 /// When a voter campaigns, relative to the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Candidacy {
-    /// In the order of node ids.
+    /// The voter campaigns in its turn. Such voters take turns in the order of their node ids.
     InTurn,
-    /// After all voters that are `InTurn`.
+    /// The voter campaigns only after all voters that are `InTurn`.
     Last,
 }
 
@@ -67,11 +67,13 @@ pub(crate) async fn watch(
         if !transport.is_down(leader) {
             continue;
         }
-        // A transfer request to another node is the only way to make openraft end the leader's
-        // lease locally. A live leader's next message renews the lease. An error means that the
-        // group has stopped, which the next iteration detects.
+        // End the leader's lease on this node, so that the node can grant votes. openraft does that
+        // only for a request to transfer the leadership to another node. If the leader is alive,
+        // its next message renews the lease. An error means that the group has stopped, which the
+        // next iteration detects.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
-        // Wait until the other voters have noticed too, and then for this node's turn.
+        // Before campaigning, wait until the other voters have also noticed that the leader is
+        // down, and then for this node's turn.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
         if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
             let _ = raft.trigger().elect(true).await;

@@ -47,7 +47,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// The sink already has everything up to `delivered`.
+    /// Creates the feed of a journal whose sink already has all entries up to `delivered`.
     pub fn new(
         journal: JournalId,
         log: GroupLog,
@@ -103,8 +103,8 @@ impl Feed {
         }
     }
 
-    /// Delivers the entries that were read from index `first`, unless a snapshot has replaced the
-    /// backlog meanwhile.
+    /// Passes entries that were read from the WAL, starting at log index `first`, to the sink. Does
+    /// nothing if a Raft snapshot has replaced the undelivered entries in the meantime.
     fn deliver_backlog(&self, first: u64, read: io::Result<Vec<Entry>>) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(backlog) = state.backlog.filter(|backlog| backlog.first == first) else {

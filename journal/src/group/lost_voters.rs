@@ -42,8 +42,8 @@ impl LostVoters {
         self.0.read().contains(&node)
     }
 
-    /// Simulates the response of a lost voter. The stand-in, which has the lowest id, grants the
-    /// request; the others are unreachable.
+    /// Simulates the response of a lost voter. The lost voter with the lowest id (the *stand-in*)
+    /// grants the request; the other lost voters appear unreachable.
     pub async fn response(
         &self,
         node: u64,

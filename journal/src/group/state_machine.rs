@@ -35,11 +35,12 @@ use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
 use crate::reader::PositionIndex;
 
-/// Above this number of trim points, every second one is dropped and the stride doubles.
+/// The maximum number of trim points. When there are more, every second one is dropped and the
+/// distance between new ones doubles.
 const TRIM_POINTS_MAX: usize = 4096;
-/// At most this many entries are delivered at once.
+/// The maximum number of entries that are passed to the sink in one call.
 const DELIVERY_MAX: usize = 1024;
-/// A delivery ends with the entry that reaches this size.
+/// A batch of entries for the sink ends as soon as its total size reaches this many bytes.
 const DELIVERY_BYTES_MAX: usize = 1 << 20;
 const SNAPSHOT_VERSION: u8 = 1;
 
@@ -80,7 +81,8 @@ pub(crate) struct StateMachineShared {
     trim_points: Mutex<TrimPoints>,
     /// The last entry covered by the durable snapshot. Locked while a snapshot is written.
     saved: tokio::sync::Mutex<Option<LogId>>,
-    /// The state at the beginning of the latest term whose first entry was applied.
+    /// The journal's state at the start of the current term, that is, of the latest term whose
+    /// first entry has been applied.
     pub leadership: watch::Sender<Option<Leadership>>,
 }
 
@@ -114,8 +116,8 @@ impl StateMachineShared {
         Ok(())
     }
 
-    /// Allows trimming up to `position`. Returns the log index of the newest trim point that is
-    /// allowed, if any.
+    /// Allows the log to be trimmed up to `position`. Returns the Raft log index of the newest trim
+    /// point up to which trimming is now allowed, if there is one.
     pub fn trim(&self, position: Position) -> Option<u64> {
         let trim_points = &mut *self.trim_points.lock();
         trim_points.requested = trim_points.requested.max(position);
@@ -128,15 +130,16 @@ impl StateMachineShared {
         applied.map(|id| id.index)
     }
 
-    /// Sets the position after which a reader still needs entries. Returns true if the limit
-    /// changed while it was blocking a requested trim.
+    /// Keeps the entries after `limit` from being trimmed, because a reader still needs them.
+    /// Returns true if the limit has changed and the old one was holding back a requested trim.
     pub fn limit_trimming(&self, limit: Option<Position>) -> bool {
         let trim_points = &mut *self.trim_points.lock();
         std::mem::replace(&mut trim_points.limit, limit) != limit
             && trim_points.requested > trim_points.trim
     }
 
-    /// See [`PositionIndex::after`].
+    /// The Raft log indexes of the applied entries after `position`; `None` if the position was
+    /// trimmed. See [`PositionIndex::after`].
     pub fn indexes_after(&self, position: Position) -> Option<std::ops::Range<u64>> {
         self.trim_points.lock().positions.after(position)
     }
@@ -211,7 +214,8 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Starts from the durable snapshot. The sink already has the entries up to `persisted`.
+    /// Restores the state machine from the durable Raft snapshot. The sink already has the entries
+    /// up to `persisted`.
     pub fn open(
         journal: JournalId,
         log: GroupLog,
@@ -244,15 +248,16 @@ impl StateMachine {
         let Some(committed) = log.log.committed(log.group) else { return Ok(()) };
         let first = self.state.applied.map_or(0, |id| id.index + 1);
         if log.log.segment_of(log.group, first).is_none() {
-            // Nothing follows the snapshot, or there is a hole, which openraft reports.
+            // There is nothing to replay: either no entry follows the snapshot, or the log has a
+            // gap after it, which openraft reports.
             return Ok(());
         }
         let entries = log.entries_stream(first..=committed.index).await;
         self.apply(Box::pin(entries.map_ok(|entry| (entry, None)))).await
     }
 
-    /// Applies one entry to the state. Returns it with its position, unless it is one of Raft's
-    /// own.
+    /// Applies one Raft entry to the state. Returns the journal entry with its position, or `None`
+    /// for one of Raft's own entries (blank or membership).
     fn apply_entry(
         &mut self,
         id: LogId,
@@ -332,8 +337,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 }
             }
             self.feed.push(deliveries);
-            // Publish a new term only after the push: a caller of `lead` relies on the feed having
-            // all entries of earlier terms.
+            // Publish a new term only after `feed.push` above. A caller of `lead` relies on the
+            // feed having all entries of earlier terms.
             if let Some(term_start) = self.term_start.take() {
                 self.shared.leadership.send_replace(Some(term_start));
             }
@@ -348,8 +353,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        // A snapshot ahead of storage would purge entries that must be delivered again after a
-        // crash.
+        // Build a snapshot only from a trim point that storage has persisted. A snapshot ahead of
+        // storage would purge entries that must be delivered again after a crash.
         let possible = self.shared.trim_points.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }

@@ -32,7 +32,7 @@ impl GroupLog {
     async fn durable(&self, request: impl FnOnce(Completion)) -> Result<(), io::Error> {
         let (sender, receiver) = oneshot::channel();
         request(Box::new(move |result| {
-            // The caller may have stopped waiting.
+            // The send fails if the caller has stopped waiting, which is harmless.
             let _ = sender.send(result);
         }));
         Ok(receiver.await.unwrap_or(Err(LogFailure::Closed))?)
@@ -165,8 +165,8 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
         let done: Completion =
             Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
         self.log.append(self.group, entries, done);
-        // After `Ok`, openraft may read the entries back before the callback reports that the WAL
-        // rejected them. So report a stopped WAL here as well.
+        // If this method returns `Ok`, openraft may read the entries back before the callback
+        // reports that the WAL rejected them. So also return the error here if the WAL has stopped.
         self.log.refusal().map_or(Ok(()), |failure| Err(failure.into()))
     }
 

@@ -22,7 +22,7 @@ impl JournalSink for NullSink {
     fn deliver(&self, _journal: JournalId, _entries: Vec<(Position, Arc<JournalEntry>)>) {}
 }
 
-/// Builds each store as a new group of the same WAL.
+/// Creates the stores for openraft's test suite. Each store is a new group in the same WAL.
 struct Builder {
     log: Log,
     next: AtomicU32,

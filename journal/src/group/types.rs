@@ -55,7 +55,7 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<JournalTypes>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<JournalTypes>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<JournalTypes>;
 
-/// A journal entry as it is proposed to Raft.
+/// A journal entry in the form in which it is proposed to Raft.
 #[derive(Clone)]
 pub struct Proposal {
     pub entry: Arc<JournalEntry>,

@@ -173,7 +173,8 @@ fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, 
             let _ = sender.send(());
         }));
         if random.random_bool(0.3) {
-            // An error means that the completion was dropped, which also ends the wait.
+            // An error from `recv` is ignored: it means that the completion callback was dropped,
+            // which also ends the wait.
             let _ = receiver.recv();
         }
     }
@@ -239,7 +240,8 @@ fn survive_power_loss(seeds: std::ops::Range<u64>) {
     assert!(acknowledged > least, "only {acknowledged} acknowledged, so little was tested");
 }
 
-// The seeds are split over three tests, which run in parallel.
+// The following three tests differ only in their seeds. They are separate so that they run in
+// parallel.
 
 /// Checks: D1, D2
 #[test]

@@ -109,7 +109,8 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
     };
     drop(state);
     if let Some(spare) = replaced {
-        // The new spare replaces a smaller one. If this removal fails, recovery removes the file.
+        // Remove the smaller spare segment that the new one replaces. If the removal fails,
+        // recovery removes the file at the next start.
         let _ = shared.files.remove(&spare.path);
     }
     shared.space_changed.notify_waiters();

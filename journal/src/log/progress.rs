@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Log, housekeeper};
 
-/// Updated by the writer.
+/// The state of the WAL writer's I/O, which the writer updates and `Log::progress` samples.
 #[derive(Default)]
 pub(crate) struct WriterProgress {
     pub is_writing: AtomicBool,
@@ -18,7 +18,7 @@ pub(crate) struct WriterProgress {
 pub struct LogProgress {
     /// The number of the batch that is being written or is queued.
     pub pending_batch: Option<u64>,
-    /// The number of the segment allocation in progress.
+    /// The number of the segment allocation that is in progress, if any.
     pub pending_segment: Option<u64>,
     /// The last allocation of a segment failed for lack of space.
     pub is_full: bool,

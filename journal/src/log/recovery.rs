@@ -43,7 +43,7 @@ pub(crate) struct RecoveredSegment {
 #[derive(Default)]
 pub(crate) struct RecoveredGroup {
     pub metadata: GroupMetadata,
-    /// The index of the first slot.
+    /// The Raft log index of the first entry in `slots`.
     pub first: u64,
     pub slots: VecDeque<Slot>,
 }
@@ -209,8 +209,8 @@ fn record_at(sequence: u64, bytes: &[u8], offset: u64) -> Option<(RecordHeader, 
     (checksum(sequence, payload) == header.payload_crc).then_some((header, payload))
 }
 
-/// Searches after the offset `damaged` for a record whose batch also starts after it, and returns
-/// that record's offset.
+/// Looks for a valid record from a later batch than the damaged record at offset `damaged`, that
+/// is, from a batch that starts after that offset. Returns the offset of the record found.
 fn later_batch(sequence: u64, bytes: &[u8], damaged: u64) -> Option<u64> {
     let mut offset = damaged + 8;
     while let Some(rest) = bytes.get(offset as usize..) {
@@ -244,9 +244,9 @@ fn replay(
         RecordKind::Entry => {
             let next = group.first + group.slots.len() as u64;
             let purged_next = group.metadata.purged.map_or(0, |purged| purged.index + 1);
-            // The first entry may have any index that is not purged: its predecessors may have been
-            // in removed segments, covered by a purge record that comes later. `finish` checks that
-            // such a record exists.
+            // The first entry found for a group may have any index that is not purged. The entries
+            // before it may have been in segments that were removed, in which case a later purge
+            // record covers them. `finish` checks that such a record exists.
             let fits =
                 if group.slots.is_empty() { id.index >= purged_next } else { id.index == next };
             if !fits {
@@ -291,8 +291,8 @@ fn replay(
     Ok(())
 }
 
-/// Checks that no group has a gap between its purge position and its first entry, which is known
-/// only after all segments are read.
+/// Checks that no group has a gap between its last purged entry and its first remaining entry. This
+/// can be checked only after all segments have been read.
 fn finish(recovered: &mut Recovered) -> Result<(), OpenError> {
     let path = recovered.segments.first().map(|segment| segment.path.clone()).unwrap_or_default();
     for (number, group) in &mut recovered.groups {

@@ -19,7 +19,7 @@ impl Log {
         };
         let (_oldest, newer) = newest_first.split_last()?;
         let mut total = 0;
-        // The newest segment is preallocated and may be nearly empty.
+        // Do not count the newest segment, because it is preallocated and may be nearly empty.
         let enough = newer.iter().skip(1).find(|(_, file)| {
             total += file.size().unwrap_or(self.shared.config.segment_bytes);
             total >= bytes

@@ -59,7 +59,7 @@ impl Drop for Reservation {
 
 enum Decision {
     Granted,
-    /// Other reservations hold the space. Retry when their entries are written.
+    /// The space is taken by other reservations. Retry when their entries have been written.
     Wait,
     /// A new segment is needed. Holds the number of the allocation attempt to wait for.
     Prepare(u64),
@@ -142,7 +142,8 @@ impl Shared {
         let requested_bytes = (bytes + 2 * reserve + DATA_START).max(self.config.segment_bytes);
         space.requested_bytes = Some(space.requested_bytes.unwrap_or(0).max(requested_bytes));
         self.housekeeping.notify_all();
-        // An attempt in progress may be for a smaller segment, so wait for one that starts later.
+        // Wait for an allocation attempt that has not started yet, because one that is in progress
+        // may be creating a segment that is too small.
         let attempt = awaited_attempt.unwrap_or(space.attempts + 1 + u64::from(space.preparing));
         Ok(Decision::Prepare(attempt))
     }

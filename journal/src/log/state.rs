@@ -71,7 +71,8 @@ pub(crate) struct Slot {
     pub segment: u64,
     pub offset: u32,
     pub payload_bytes: u32,
-    /// Always set until the entry is written, and afterwards until it is evicted.
+    /// The entry's contents in memory. Always set until the entry is written, and afterwards until
+    /// it is evicted from the cache.
     pub cached: Option<Arc<Cached>>,
 }
 
@@ -130,12 +131,12 @@ pub(crate) struct Space {
     pub spare: Option<Spare>,
     /// The minimum size of the spare that the housekeeper is asked to prepare.
     pub requested_bytes: Option<u64>,
-    /// Whether the housekeeper is preparing a spare.
+    /// Whether the housekeeper thread is preparing a spare segment file.
     pub preparing: bool,
-    /// The number of finished allocation attempts, by which a waiter recognizes the one that it
-    /// asked for.
+    /// The number of finished attempts to allocate a spare segment. A waiting reservation uses it
+    /// to tell when the attempt that it requested has finished.
     pub attempts: u64,
-    /// Why the last attempt failed, if it did.
+    /// Why the last attempt to prepare a spare segment failed, if it did.
     pub last_error: Option<Arc<std::io::Error>>,
     /// The bytes reserved for entries that are not yet written.
     pub reserved: u64,
@@ -221,7 +222,8 @@ impl State {
                 self.cache.stale += 1;
             }
         }
-        // Eviction skips stale elements of `order`. Compact the queue when most of it is stale.
+        // Entries that were removed from the cache stay in the eviction queue `order` as stale
+        // elements. Compact the queue when most of it is stale.
         if self.cache.order.len() > 4096 && self.cache.stale > self.cache.order.len() / 2 {
             self.cache.stale = 0;
             let groups = &self.groups;

@@ -194,7 +194,7 @@ fn failed_fsync_poisons_wal() {
 }
 
 #[tokio::test]
-async fn reservation_fails_on_full_disk_until_space_is_freed() {
+async fn wal_reservation_fails_on_full_disk_until_space_is_freed() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     files.set_capacity(Some(files.allocated_bytes()));
@@ -231,7 +231,7 @@ async fn reservation_fails_on_full_disk_until_space_is_freed() {
 }
 
 #[tokio::test]
-async fn reservation_is_released_on_drop_and_on_write() {
+async fn wal_reservation_is_released_on_drop_and_on_write() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     for _ in 0..1000 {
@@ -300,7 +300,7 @@ fn recovery_rejects_newer_and_foreign_segments() {
 }
 
 #[test]
-fn open_fails_on_read_only_disk_without_changes() {
+fn wal_open_fails_on_read_only_disk_without_changes() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");

@@ -59,11 +59,12 @@ pub(crate) struct Writer {
     pub bytes: u64,
     /// The offset of the next record in the current segment.
     pub end: u64,
-    /// Oldest first; the last one is being written.
+    /// The WAL's segments, oldest first. The last one is being written.
     pub segments: Vec<WrittenSegment>,
     /// Each group's metadata as of the last written record. It may lag the shared state.
     pub metadata: BTreeMap<u32, GroupMetadata>,
-    /// Empty between batches; kept to reuse its buffers.
+    /// The batch being written. It is empty between batches, and is kept so that its buffers are
+    /// reused.
     pub batch: Batch,
     pub metrics: WriterMetrics,
 }
@@ -113,9 +114,10 @@ impl Iterator for Records {
 /// The records that one write and one fsync make durable.
 #[derive(Default)]
 pub(crate) struct Batch {
-    /// Headers, small payloads and padding.
+    /// The buffer into which record headers, small payloads and padding are copied.
     arena: Vec<u8>,
-    /// Pieces in order: a range of the arena, or a large payload.
+    /// The bytes to write, in order. Each piece is a range of `arena`, or a large payload that was
+    /// not copied into it.
     pieces: Vec<Piece>,
     placed: Vec<Placed>,
     bytes: u64,
@@ -498,7 +500,8 @@ impl Writer {
             } else {
                 self.shared.rotation.wait(&mut state);
             }
-            // Keep waiting on a full disk. Any other error is permanent.
+            // If the segment could not be allocated because the disk is full, keep waiting, unless
+            // the WAL is closing or the writer runs as a task. Any other error is permanent.
             if state.space.attempts > attempts
                 && let Some(error) = &state.space.last_error
                 && (state.closing

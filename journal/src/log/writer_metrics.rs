@@ -1,5 +1,5 @@
-//! The metrics of a WAL sync. They are registered once, because every commit waits for them to be
-//! recorded.
+//! The metrics of a WAL sync. Their handles are registered once and reused, because recording them
+//! is on the path of every commit.
 
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ use crate::own::CertifiedKeyPem;
 use crate::renewal::{ROTATION_FILE, Renewal};
 use crate::revocation::{LIST_FILE, Revoked};
 
-/// Changed files are read only after they have been stable for this long, because they are replaced
-/// one by one.
+/// How often the certificate files are checked for changes. Changed files are read only after they
+/// have stayed the same for this long, because they are replaced one by one.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -35,7 +35,7 @@ struct Loaded {
     chain: Chain,
     presented: CertifiedKeyPem,
     revoked: Revoked,
-    /// Why the last reload did not succeed in full.
+    /// The error of the last reload, if any file could not be loaded.
     failure: Option<String>,
 }
 
@@ -43,7 +43,7 @@ struct Loaded {
 pub struct CertificateSource {
     /// Holds `ca.crt`, `node.crt` and `node.key`.
     pub folder: PathBuf,
-    /// Set with `--ca-dir`.
+    /// How the node renews its own certificate. Set only with `--ca-dir`.
     pub renewal: Option<Renewal>,
 }
 
@@ -119,8 +119,8 @@ impl Credentials {
         in_use.revoked.contains(&in_use.chain.own.der)
     }
 
-    /// Returns whether everything was loaded. A part that fails keeps its previous state and does
-    /// not block the others.
+    /// Reloads the certificates and revocations, and returns whether all of them were loaded. A
+    /// part that fails keeps its previous state and does not block the other parts.
     pub fn reload(&self) -> bool {
         let mut watch = self.watch.lock();
         let failure = self.load(&mut watch).err().map(|exit| exit.message);
@@ -200,8 +200,9 @@ impl Credentials {
     }
 }
 
-/// The reason why peers that accept `old` would reject `new`. A certificate without a node name
-/// serves only the clients of a single node, and may have any issuer.
+/// Why peers that accept the certificate `old` would reject `new`, if they would. A certificate
+/// that names no node is presented only to the SQL clients of a single node, so it may have any
+/// issuer.
 fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
     let node_names = |chain: &Chain| -> Vec<String> {
         let is_of_node =
@@ -226,7 +227,8 @@ pub async fn keep_current(source: &CertificateSource, security: &Security) -> In
     let mut credentials: Option<Credentials> = None;
     loop {
         match &credentials {
-            // An error is ignored here. Node startup reports it once the wait has ended.
+            // An error is ignored here. Node startup reports it after the node has finished waiting
+            // for its cluster.
             None => credentials = Credentials::open(source, security).ok().flatten(),
             Some(open) => {
                 if open.is_outdated() {

@@ -47,8 +47,9 @@ impl Chain {
         self.issuers().map(CertificateInfo::seconds_left).fold(self.own.seconds_left(), i64::min)
     }
 
-    /// Expiry warnings. `renewed_for` is the lifetime of a certificate that the node renews itself;
-    /// such a certificate causes a warning only if its renewal is overdue.
+    /// Returns warnings about certificates that expire soon. If the node renews its own
+    /// certificate, `renewed_for` is that certificate's lifetime, and it causes a warning only if
+    /// its renewal is overdue.
     pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
         let is_near = |found: &CertificateInfo, period: Duration| {
             found.seconds_left() < period.as_secs().cast_signed()

@@ -21,7 +21,7 @@ pub struct CertificateInfo {
     pub names: Vec<String>,
     /// The expiry date, as `YYYY-MM-DD`.
     pub expires: String,
-    /// Negative when it has expired.
+    /// The days until the certificate expires; negative if it has expired.
     pub days_left: i64,
     /// The last valid second, in Unix time.
     pub not_after: i64,
@@ -29,7 +29,7 @@ pub struct CertificateInfo {
 }
 
 impl CertificateInfo {
-    /// Negative when it has expired.
+    /// The seconds until the certificate expires; negative if it has expired.
     pub fn seconds_left(&self) -> i64 {
         self.not_after - now().as_secs().cast_signed()
     }

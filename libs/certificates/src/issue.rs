@@ -100,7 +100,7 @@ fn parse_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
     let Ok(key) = PrivatePkcs1KeyDer::from_pem_slice(pem.as_bytes()) else {
         return KeyPair::from_pem(pem);
     };
-    // Every usable RSA key needs a two-byte DER length.
+    // Always write a two-byte DER length, because every usable RSA key is long enough to need one.
     let tagged = |tag: u8, body: &[u8]| {
         let length = u16::try_from(body.len()).map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
         Ok::<_, rcgen::Error>([&[tag, 0x82][..], &length.to_be_bytes(), body].concat())
@@ -148,7 +148,8 @@ impl Authority {
             Exit::new(Code::DataDirectory, format!("the CA in {shown} cannot be used: {error}"))
         };
         let pair = parse_key(&key).map_err(|error| unusable(&error))?;
-        // The two files are replaced one after the other.
+        // A CA rotation replaces `ca.key` and `ca.crt` one after the other, so check that they
+        // match.
         if !is_key_of(&pair, &certificates) {
             return Err(unusable(&"ca.key is not the key of the first certificate in ca.crt"));
         }
@@ -172,7 +173,8 @@ impl Authority {
         self.write_trusted(directory, older)
     }
 
-    /// Writes only `ca.crt`.
+    /// Writes `ca.crt`, with the newest CA certificate followed by those in `older`. It does not
+    /// write the CA's key.
     pub fn write_trusted(&self, directory: &Path, older: &str) -> Result<(), Exit> {
         let all = format!("{}{older}", self.newest_pem());
         write_private(&directory.join("ca.crt"), all.as_bytes())

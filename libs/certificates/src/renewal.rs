@@ -70,7 +70,8 @@ impl Renewal {
         })
     }
 
-    /// Copies the trusted CAs, and renews the certificate if that is due.
+    /// Copies the trusted CAs from the CA's directory into the node's folder, and renews the node's
+    /// certificate if that is due.
     pub fn follow(&self, names: &[String]) -> Result<(), Exit> {
         let current = Chain::read(&self.folder).ok().map(|chain| chain.own.der);
         self.issue_unless(names, next_serial(current.as_ref()), |chain| chain.signer.is_some())

@@ -32,9 +32,9 @@ fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
     (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
 }
 
-/// The serial numbers of a self-issued certificate and its renewals form a series: they begin with
-/// this mark and the same random bytes. They are revoked together, because open connections still
-/// use the earlier ones.
+/// The serial numbers of a self-issued certificate and its renewals form a *series*: they all begin
+/// with this prefix, followed by the same random bytes. A series is revoked as a whole, because
+/// open connections may still use its earlier certificates.
 const SERIES_MARK: &[u8] = b"QREN";
 const SERIES_BYTES: usize = 12;
 const SERIAL_BYTES: usize = 20;
@@ -44,13 +44,15 @@ fn series_of(serial: &[u8]) -> Option<&[u8]> {
         .then(|| &serial[..SERIES_BYTES])
 }
 
-/// The key under which revocations are compared: the certificate's series if it has one, otherwise
-/// its serial number.
+/// The key under which a certificate is looked up among the revoked ones: its issuer and its series
+/// (the part of the serial number that renewals keep). A certificate without a series uses its
+/// whole serial number.
 fn scope((issuer, serial): CertificateId) -> CertificateId {
     (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
 }
 
-/// A serial number for the renewal of a certificate, or for the first of a series.
+/// Generates a serial number. A renewal keeps the series (the leading bytes) of the certificate
+/// `renewed`; any other certificate starts a new series.
 pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
     let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
     let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();

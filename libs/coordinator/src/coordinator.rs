@@ -11,8 +11,9 @@ use crate::route::Route;
 pub const MAX_ATTEMPTS: u32 = 3;
 /// Status queries sent before the outcome is reported as unknown.
 pub const MAX_STATUS_QUERIES: u32 = 3;
-/// The first timeout; each later one is twice as long. It exceeds the time for which a vote is
-/// valid, so most transactions have ended before their request is sent again.
+/// How long the coordinator first waits for a reply before it sends the request again; each later
+/// timeout is twice as long. It exceeds the time for which a shard's vote is valid, so most
+/// transactions end before their request is repeated.
 pub const FIRST_TIMEOUT_NANOS: u64 = 2_000_000_000;
 
 /// An input of the coordinator.
@@ -44,9 +45,9 @@ pub enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
-    /// Awaiting a reply, with the number of attempts sent.
+    /// The request was sent and awaits a reply. Holds the number of times that it was sent.
     Sent(u32),
-    /// Awaiting a status, with the number of queries sent.
+    /// A status query was sent and awaits its answer. Holds the number of queries sent.
     Querying(u32),
     Done,
 }
@@ -57,12 +58,13 @@ pub struct Coordinator {
     request: CommitRequest,
     route: Option<Route>,
     state: State,
-    /// A refusal that applies to one copy of the request only. It is reported once a status query
-    /// confirms the abort.
+    /// A refusal that answered one copy of a repeated request, while another copy may still commit.
+    /// It is reported once a status query confirms the abort.
     refusal: Option<Refusal>,
 }
 
-/// Whether a refusal applies to all copies of a request, and not only to the one that it answers.
+/// Whether a refusal decides the transaction. A request may be sent several times, and other
+/// refusals apply only to the copy that they answer.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }
@@ -73,7 +75,7 @@ impl Coordinator {
         Coordinator { request, route, state: State::Sent(0), refusal: None }
     }
 
-    /// `None` for an empty transaction.
+    /// The transaction's deciding shard; `None` for an empty transaction.
     pub fn deciding_shard(&self) -> Option<ShardId> {
         self.route.as_ref().map(|route| route.deciding_shard)
     }
@@ -83,7 +85,7 @@ impl Coordinator {
         std::hash::Hash::hash(&(self.state, &self.refusal), hasher);
     }
 
-    /// Sends the first attempt.
+    /// Sends the commit request to the shards for the first time.
     pub fn start(&mut self, actions: &mut Vec<Action>) {
         if self.route.is_none() {
             // An empty transaction commits at its snapshot.
@@ -148,7 +150,7 @@ impl Coordinator {
                 });
                 self.finish(Outcome::Refused(refusal), actions);
             }
-            // The pending timeout sends the next query.
+            // Nothing to do yet: the timeout that is already set will send the next status query.
             ShardStatus::InProgress if queries <= MAX_STATUS_QUERIES => {}
             ShardStatus::InProgress
             | ShardStatus::OtherShardDecides { .. }
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn first_reply_is_the_outcome_and_later_replies_are_ignored() {
+    fn coordinator_takes_first_reply_as_outcome_and_ignores_later_ones() {
         let (mut coordinator, actions) = started();
         assert!(matches!(actions[..], [Action::Send { .. }, Action::Wait { .. }]));
         let outcome = Outcome::Committed { tau_commit: Timestamp(9) };
@@ -235,7 +237,7 @@ mod tests {
 
     /// Checks: A1
     #[test]
-    fn unavailable_is_final_only_if_the_request_was_sent_once() {
+    fn unavailable_refusal_aborts_commit_only_if_the_request_was_sent_once() {
         let (mut once, _) = started();
         let done = step(&mut once, Event::Reply(unavailable()));
         assert_eq!(done, [Action::Done(unavailable())]);
@@ -253,7 +255,7 @@ mod tests {
     ///
     /// Checks: A1
     #[test]
-    fn too_old_after_a_retry_is_unknown_unless_a_status_query_resolves_it() {
+    fn too_old_refusal_of_a_resent_commit_is_unknown_unless_a_status_query_resolves_it() {
         let too_old = Outcome::Refused(Refusal::TooOld { floor: Timestamp(9) });
         let (mut moved, _) = started();
         step(&mut moved, Event::Timeout);
@@ -269,7 +271,7 @@ mod tests {
 
     /// Checks: A1
     #[test]
-    fn unknown_reply_is_the_outcome_unless_a_status_query_resolves_it() {
+    fn unknown_commit_reply_is_the_outcome_unless_a_status_query_resolves_it() {
         let (mut lost, _) = started();
         step(&mut lost, Event::Reply(unknown()));
         let done = step(&mut lost, Event::Status(ShardStatus::Unknown));
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_timeouts_end_as_unknown() {
+    fn repeated_commit_timeouts_end_with_unknown_outcome() {
         let (mut coordinator, _) = started();
         let mut timeouts = 0;
         loop {

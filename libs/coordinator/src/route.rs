@@ -15,7 +15,8 @@ pub struct Route {
 }
 
 impl Route {
-    /// Returns `None` for an empty transaction.
+    /// Splits the request among its shards and chooses the deciding shard. Returns `None` for an
+    /// empty transaction.
     pub fn new(request: &CommitRequest, map: &ShardMap, nearest: Option<ShardId>) -> Option<Route> {
         let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
         for write in &request.writes {
@@ -57,8 +58,8 @@ impl Route {
         Some(Route { deciding_shard, parts })
     }
 
-    /// The messages of one attempt. The deciding shard's comes first, so that it usually arrives
-    /// before the votes.
+    /// The messages that submit the transaction, one for each participating shard. The deciding
+    /// shard's message comes first, so that it usually arrives before the other shards' votes.
     pub fn messages(&self, request: &CommitRequest) -> Vec<(ShardId, ShardMessage)> {
         if self.parts.len() == 1 {
             return vec![(self.deciding_shard, ShardMessage::Commit(request.clone()))];
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn route_exists_for_unchecked_writes_but_not_for_empty_requests() {
+    fn commit_without_conflict_checks_gets_a_shard_but_empty_commit_does_not() {
         let map = ShardMap::new(4);
         let mut unchecked = request(&[key(&map, 3, 0)]);
         unchecked.writes[0].class = None;

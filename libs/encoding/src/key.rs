@@ -66,12 +66,12 @@ pub struct KeyColumn {
 }
 
 impl KeyColumn {
-    /// `ASC NULLS LAST`.
+    /// A key column that is ordered `ASC NULLS LAST`.
     pub const fn ascending(type_oid: Oid) -> KeyColumn {
         KeyColumn { type_oid, descending: false, nulls_first: false }
     }
 
-    /// `DESC NULLS FIRST`.
+    /// A key column that is ordered `DESC NULLS FIRST`.
     pub const fn descending(type_oid: Oid) -> KeyColumn {
         KeyColumn { type_oid, descending: true, nulls_first: true }
     }
@@ -311,7 +311,8 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
     Ok(())
 }
 
-/// The elements come before the shape, because arrays compare by their elements first.
+/// Encodes an array's elements and then its dimensions, because arrays compare by their elements
+/// first.
 fn encode_array(array: &Array, out: &mut Vec<u8>) -> Result<(), EncodingError> {
     for element in &array.elements {
         encode_member(element, array.element, out)?;
@@ -436,7 +437,8 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
     })
 }
 
-/// Converts a span to days and microseconds. Months are used only if the days would overflow.
+/// Converts an interval's total length in microseconds to days and microseconds. Months are used
+/// only if the days would overflow.
 fn interval_of_span(span: i128) -> Result<Interval, EncodingError> {
     let day = i128::from(datetime::DAY_MICROSECONDS);
     let bounded = |count: i128| count.clamp(i32::MIN.into(), i32::MAX.into());

@@ -12,7 +12,7 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 const INFINITY: u8 = 4;
 const NAN: u8 = 5;
-/// Added to a weight so that it is not negative.
+/// Added to the weight (the exponent) of a `numeric`, so that the encoded weight is not negative.
 const WEIGHT_BIAS: i32 = 0x8000;
 
 pub(crate) fn encode_float(value: f64, out: &mut Vec<u8>) {

@@ -149,7 +149,7 @@ impl<'a> RowView<'a> {
         column < self.count
     }
 
-    /// True also for an absent column.
+    /// Whether the column is null. A column that the row does not have counts as null.
     pub fn is_null(&self, column: usize) -> bool {
         !self.has(column)
             || self.bitmap.get(column / 8).is_some_and(|byte| byte >> (column % 8) & 1 == 1)
@@ -166,7 +166,7 @@ impl<'a> RowView<'a> {
         }
     }
 
-    /// One column; null if absent.
+    /// Decodes one column. A column that the row does not have is null.
     pub fn get(&self, column: usize, type_oid: Oid) -> Result<Datum, EncodingError> {
         let Some(mut bytes) = self.raw(column)? else {
             return Ok(Datum::Null);

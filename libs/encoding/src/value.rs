@@ -214,8 +214,8 @@ fn read_json(bytes: &mut &[u8], depth: usize) -> Result<Json, EncodingError> {
                 let key = read_text(bytes)?;
                 pairs.push((key, read_json(bytes, depth + 1)?));
             }
-            // Valid input is already sorted. Sorting again keeps that invariant for corrupt input
-            // too.
+            // `Json::object` sorts the keys. Valid input is already sorted, but this keeps the keys
+            // sorted for corrupt input too.
             Json::object(pairs)
         }
         _ => return Err(EncodingError::Corrupt("kind of a JSON value")),
@@ -326,7 +326,7 @@ fn read_range(input: &mut &[u8], depth: usize) -> Result<Range, EncodingError> {
     Ok(Range { element, is_empty: flags & 1 == 1, lower, upper })
 }
 
-/// The length of the prefix, then 4 or 16 bytes.
+/// Decodes a network address: one byte for the prefix length, then 4 or 16 address bytes.
 fn read_inet(input: &mut &[u8]) -> Result<Inet, EncodingError> {
     let bits = take_byte(input)?;
     let bytes = std::mem::take(input);

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{Code, Exit, from_io};
 
-/// `None` if the file does not exist.
+/// Reads and parses a JSON file. Returns `None` if the file does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Exit> {
     match std::fs::read(path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {

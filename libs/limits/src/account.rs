@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::allocator::thread_bytes;
 use crate::{Exceeded, Retained, ticker};
 
-/// Work counts as long-running after this many ticks. Two ticks guarantee that at least one whole
-/// tick period has passed.
+/// Work counts as long-running after this many ticks of the coarse timer. Two ticks guarantee that
+/// at least one whole tick period has passed.
 const LONG_TICKS: u64 = 2;
-/// Work that allocates this many bytes is expected to run long, so it unblocks a shared thread
-/// without waiting for `LONG_TICKS`.
+/// Work that has allocated this many bytes is expected to run long. The other connections are then
+/// moved off its thread at once, instead of after `LONG_TICKS`.
 const LONG_BYTES: usize = 4 << 20;
 
 /// The session that owns an [`Account`]. Any call of `limits::check` may call these methods, so
@@ -64,8 +64,8 @@ impl Account {
         Account::with_retained(supervisor, Retained::default())
     }
 
-    /// Creates an account that uses an existing `retained`, for a session that may outlive the
-    /// account.
+    /// Creates an account that shares an existing set of retained values. A session that outlives
+    /// the account keeps its values alive through `retained`.
     pub fn with_retained(supervisor: Arc<dyn Supervisor>, retained: Retained) -> Arc<Account> {
         ticker::start();
         Arc::new(Account { charged: AtomicUsize::new(0), supervisor, retained })
@@ -77,13 +77,14 @@ impl Account {
         work()
     }
 
-    /// Starts the next statement with no charge. Call it within [`Account::enter`].
+    /// Resets the charge to zero for the next statement. Call it within [`Account::enter`].
     pub fn reset(&self) {
         SETTLED.set(thread_bytes());
         self.charged.store(0, Ordering::Relaxed);
     }
 
-    /// Adds this thread's recent allocations and returns the charge.
+    /// Charges this account for the thread's allocations since the last call. Returns the total
+    /// bytes charged.
     fn settle(&self) -> usize {
         let now = thread_bytes();
         let growth = now.wrapping_sub(SETTLED.replace(now));
@@ -94,7 +95,8 @@ impl Account {
     }
 }
 
-/// Restores the previous attachment when dropped.
+/// A guard that attaches an account to the current thread, and restores the thread's previous
+/// account when dropped.
 struct Entered(Option<Attachment>);
 
 impl Entered {
@@ -123,7 +125,8 @@ fn switch(next: Option<Attachment>) -> Option<Attachment> {
     previous
 }
 
-/// Makes `work` count for the current statement when it runs on a dedicated thread.
+/// Wraps `work`, which will run on a dedicated thread, so that it is charged to the current
+/// statement's account.
 pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let account = ATTACHED.with_borrow(|attached| Some(Arc::clone(&attached.as_ref()?.account)));
     move || match account {
@@ -132,12 +135,13 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// The owner of the current session's retained values.
+/// The set in which the current session's retained values are kept, if this thread works for a
+/// session.
 pub(crate) fn retained() -> Option<Retained> {
     ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
 }
 
-/// Stops charging the statement for bytes that it has handed to a longer-lived owner.
+/// Stops charging the statement for `bytes` of memory that will outlive it, such as a cache entry.
 pub fn release(bytes: usize) {
     SETTLED.set(SETTLED.get().wrapping_add_unsigned(bytes));
 }
@@ -152,16 +156,17 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// If the thread has no account, as in a step of a background job, restarts its memory charge at
-/// zero.
+/// Resets this thread's memory charge to zero if the thread has no account, as in a step of a
+/// background job.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());
     }
 }
 
-/// Returns the bytes charged to the statement. Long-running work is also polled for cancellation,
-/// and long-running or large work moves the other connections off a shared thread.
+/// Returns the bytes charged to the statement. If the work has run long, also polls for
+/// cancellation. If it has run long or allocated much on a shared thread, moves the other
+/// connections off that thread.
 pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
     let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
     ATTACHED.with_borrow(|attached| {

@@ -14,9 +14,9 @@ static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
 struct Counter {
     published: Cell<isize>,
     pending: Cell<isize>,
-    /// `pending` is published when its magnitude exceeds this. It is zero before [`FlushOnExit`] is
-    /// registered and after it has run, so that no unpublished bytes are lost when the thread
-    /// exits.
+    /// The thread adds `pending` to the process-wide total when its magnitude exceeds this limit.
+    /// The limit is zero before [`FlushOnExit`] is registered and after it has run, so that no
+    /// bytes go uncounted when the thread exits.
     batch: Cell<usize>,
 }
 
@@ -48,8 +48,8 @@ impl Counter {
     }
 }
 
-// Not inlined in debug builds: this crate is always optimized, but a copy inlined into an
-// unoptimized caller would not be.
+// This function is not inlined in debug builds. This crate is always optimized, but a copy inlined
+// into an unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 fn count(bytes: isize) {
@@ -73,7 +73,8 @@ pub fn heap_bytes() -> usize {
     usize::try_from(HEAP_BYTES.load(Ordering::Relaxed)).unwrap_or(0)
 }
 
-/// Counts memory that does not come from the allocator, until dropped.
+/// Counts memory that was not obtained from the allocator as allocated, until this guard is
+/// dropped.
 pub(crate) struct Mapped(isize);
 
 impl Mapped {

@@ -24,7 +24,7 @@ static OTHER_PROCESSES: AtomicUsize = AtomicUsize::new(0);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     pub statement_bytes: usize,
-    /// All processes of the node together, caches included.
+    /// The limit for all processes of the node together, caches included.
     pub node_bytes: usize,
 }
 
@@ -69,7 +69,8 @@ pub fn node_bytes() -> usize {
     heap_bytes().saturating_add(OTHER_PROCESSES.load(Ordering::Relaxed))
 }
 
-/// Whether operators that can spill should do so now.
+/// Whether the node uses more than 7/8 of its memory budget. Operators that can spill to disk
+/// should then do so.
 pub fn memory_is_short() -> bool {
     node_bytes() > NODE_LIMIT.load(Ordering::Relaxed) / 8 * 7
 }
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn budget_rejects_smaller_statements_as_node_memory_fills() {
+    fn statement_memory_limit_shrinks_as_node_exceeds_its_budget() {
         let budget = Budget { statement_bytes: 100 << 20, node_bytes: 800 << 20 };
         for (statement_kib, node_mib, admitted) in [
             (100 << 10, 800, true),

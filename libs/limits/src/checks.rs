@@ -1,4 +1,4 @@
-//! The checks, and the boundary that turns a failed check into an error.
+//! The stack, memory and interrupt checks, and `catch`, which turns a failed check into an error.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -15,7 +15,8 @@ pub const STACK_BYTES: usize = 32 << 20;
 /// With less stack than this, work moves to a new stack.
 const MINIMUM_STACK_BYTES: usize = STACK_BYTES / 4;
 
-/// Smaller allocations are not checked in advance; the next check counts them.
+/// The smallest allocation that `reserve` checks against the memory budgets in advance. A smaller
+/// one is counted by the next check.
 const RESERVE_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// The value of [`STACK_FLOOR`] outside of [`catch`].
@@ -31,7 +32,7 @@ pub enum Exceeded {
     NodeMemory {
         limit_bytes: usize,
     },
-    /// The error of [`crate::Supervisor::poll`].
+    /// The statement was interrupted. Holds the error that [`crate::Supervisor::poll`] returned.
     Interrupted(Box<dyn Error + Send + Sync>),
 }
 
@@ -39,7 +40,7 @@ thread_local! {
     /// The lowest address that checked recursion may reach. Stacks grow downwards on all supported
     /// targets.
     static STACK_FLOOR: Cell<usize> = const { Cell::new(DISARMED) };
-    /// When the slow path last ran.
+    /// The timer tick at which `check` last ran its slow path on this thread.
     static CHECKED_TICK: Cell<u64> = const { Cell::new(ticker::NEVER) };
 }
 
@@ -55,8 +56,8 @@ pub(crate) fn request_slow_path() {
 
 /// Unwinds to the nearest [`catch`] if the statement is too deep, too large, cancelled or timed
 /// out.
-// Not inlined in debug builds: this crate is always optimized, but a copy inlined into an
-// unoptimized caller would not be.
+// This function is not inlined in debug builds. This crate is always optimized, but a copy inlined
+// into an unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 pub fn check() {
@@ -102,7 +103,8 @@ fn raise(exceeded: Exceeded) {
     }
 }
 
-/// Restores the previous stack floor when dropped.
+/// A guard that enables stack checks by setting `STACK_FLOOR`, and restores the previous value when
+/// dropped.
 struct Armed(usize);
 
 impl Armed {
@@ -124,8 +126,8 @@ fn on_new_stack<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Runs `work` and returns a failed check within it as an error. Panics pass through. Calls may
-/// nest.
+/// Runs `work`. If a limit check fails inside it, catches the unwinding and returns the failure as
+/// an error. Panics pass through. Calls may nest.
 pub fn catch<T, E: From<Exceeded>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     let armed = || {
         let mut _armed = None;

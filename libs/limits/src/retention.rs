@@ -17,7 +17,8 @@ thread_local! {
     static ENTERED: RefCell<Option<Retained>> = const { RefCell::new(None) };
 }
 
-/// Restores the previous owner when dropped.
+/// A guard that makes a `Retained` the current thread's target for `retain`, and restores the
+/// previous target when dropped.
 struct Entered(Option<Retained>);
 
 impl Drop for Entered {
@@ -27,7 +28,7 @@ impl Drop for Entered {
 }
 
 impl Retained {
-    /// Runs `work` so that the values that it retains belong to this owner. This is for work
+    /// Runs `work`, and keeps the values that it passes to `retain` in this set. This is for work
     /// without an account, such as a step of a background job.
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = Entered(ENTERED.replace(Some(self.clone())));
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn retained_value_is_held_once_by_each_owner_until_it_is_dropped() {
+    fn retained_value_lives_until_each_retaining_session_and_job_ends() {
         let value = Arc::new(7);
         let (session, job) = (Account::new(Arc::new(Unsupervised)), Retained::default());
         for _ in 0..2 {

@@ -39,7 +39,7 @@ fn allocate(mebibytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn endless_recursion_is_an_error() {
+fn stack_check_turns_endless_recursion_into_an_error() {
     fn descend(depth: u64) -> u64 {
         limits::check();
         if depth == u64::MAX { 0 } else { black_box(descend(black_box(depth + 1))) }
@@ -48,7 +48,7 @@ fn endless_recursion_is_an_error() {
 }
 
 #[test]
-fn endless_loop_unblocks_thread_once_and_is_cancelled() {
+fn endless_statement_moves_other_connections_off_its_thread_once_and_is_cancelled() {
     let session = Arc::new(Session { cancelled: true, ..Session::default() });
     let result = run(Arc::clone(&session), || (0..u64::MAX).for_each(|_| limits::check()));
     assert!(matches!(result, Err(Exceeded::Interrupted(_))));
@@ -56,7 +56,7 @@ fn endless_loop_unblocks_thread_once_and_is_cancelled() {
 }
 
 #[test]
-fn memory_held_by_several_threads_adds_up() {
+fn statement_memory_is_summed_over_its_threads() {
     let result = run(Arc::default(), || {
         let _theirs = std::thread::spawn(limits::inherit(|| allocate(5))).join();
         let _ours = allocate(5);
@@ -79,7 +79,7 @@ fn freed_cached_and_released_memory_is_not_charged() {
 }
 
 #[test]
-fn panics_pass_through_and_leave_the_checks_disarmed() {
+fn panic_passes_through_catch_and_leaves_limit_checks_disabled() {
     assert!(std::panic::catch_unwind(|| run(Arc::default(), || panic!("a defect"))).is_err());
     assert!(std::panic::catch_unwind(|| limits::check_depth(2, 1)).is_ok());
 }

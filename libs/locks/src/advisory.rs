@@ -112,7 +112,7 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         &self.0.holders
     }
 
-    /// In order of arrival.
+    /// The waiters, in order of arrival.
     pub fn waiters(&self) -> &[Waiter<O>] {
         &self.0.queue
     }
@@ -145,7 +145,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         blockers
     }
 
-    /// Takes the lock once more and leaves the queue, unless the owner is blocked.
+    /// Tries to take the lock, which the owner may already hold. On success the owner leaves the
+    /// wait queue. Returns `false` if another owner blocks the request.
     pub fn try_acquire(&mut self, owner: O, mode: Mode, scope: Scope) -> bool {
         if self.blockers(owner, mode).next().is_some() {
             return false;
@@ -204,7 +205,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         self.0.queue.retain(|waiter| keep(waiter.owner));
     }
 
-    /// Removes all holders, for [`ReentrantLock::adopt`] on another copy of the lock.
+    /// Removes and returns all holders, so that they can be moved to another copy of the lock with
+    /// [`ReentrantLock::adopt`].
     pub fn take_holders(&mut self) -> Vec<Holder<O>> {
         std::mem::take(&mut self.0.holders).into_vec()
     }
@@ -227,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_owners_queue_behind_waiters_but_holders_do_not() {
+    fn advisory_lock_requests_queue_behind_waiters_unless_from_a_holder() {
         let mut lock = ReentrantLock::default();
         assert!(lock.try_acquire(1, Shared, Session));
         assert!(!lock.try_acquire(2, Exclusive, Session));
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn acquisitions_are_counted_by_mode_and_scope() {
+    fn advisory_lock_acquisitions_are_counted_by_mode_and_scope() {
         let mut lock = ReentrantLock::default();
         for scope in [Session, Session, Transaction] {
             assert!(lock.try_acquire(1, Exclusive, scope));
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn adopt_fails_if_the_lock_is_held() {
+    fn held_advisory_lock_rejects_holders_moved_from_another_copy() {
         let (mut local, mut stored) = (ReentrantLock::default(), ReentrantLock::default());
         assert!(local.try_acquire(1, Shared, Session) && stored.try_acquire(2, Shared, Session));
         let holders = local.take_holders();

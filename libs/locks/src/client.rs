@@ -27,6 +27,8 @@ pub struct Client {
 }
 
 impl Client {
+    /// Creates the client, and starts the task that renews its sessions' leases.
+    ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn start(router: Arc<dyn Router>) -> Arc<Client> {
@@ -52,7 +54,8 @@ impl Client {
             }
             true
         });
-        // An unresponsive node must not delay the renewals at the others.
+        // Renew at each node in a separate task, so that an unresponsive node does not delay the
+        // renewals at the other nodes.
         for (target, owners) in owners {
             self.runtime.spawn(Arc::clone(&self.router).call(target, Request::Renew(owners)));
         }
@@ -91,8 +94,8 @@ pub struct Handle {
     background: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Tracks a lock request in flight. If the request is dropped before its response arrives, it may
-/// have reached any node, so later releases must be sent to all nodes.
+/// Tracks a lock request in flight. If the request is dropped before its response arrives, any node
+/// may have granted the lock, so the session's later releases must be sent to all nodes.
 struct InFlight<'a>(Option<(&'a Handle, u64)>);
 
 impl Drop for InFlight<'_> {
@@ -112,7 +115,8 @@ impl Handle {
         self.sequence.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The number that [`Handle::new_sequence`] will return next.
+    /// The sequence number that the session's next lock request will get from
+    /// [`Handle::new_sequence`].
     pub fn next_sequence(&self) -> u64 {
         self.sequence.load(Ordering::Relaxed)
     }
@@ -128,7 +132,8 @@ impl Handle {
         targets.push((target, sequence));
     }
 
-    /// Sends a request once. Only a prefix of its keys may be granted.
+    /// Sends a lock request once, without repeating it. The response may grant only the first few
+    /// of its keys.
     pub async fn acquire(&self, request: Acquire) -> Grant {
         let sequence = request.sequence;
         let mut in_flight = InFlight(Some((self, sequence)));
@@ -150,8 +155,8 @@ impl Handle {
         });
     }
 
-    /// Releases, in the background, the locks requested with these sequence numbers. A range that
-    /// starts at zero marks the end of a transaction.
+    /// Releases, in the background, the locks whose requests had these sequence numbers. A range
+    /// that starts at zero means that the transaction has ended.
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {
@@ -175,7 +180,8 @@ impl Handle {
         let previous = background.take();
         let mut work = Box::pin(async move {
             if let Some(previous) = previous {
-                // The join fails only while the runtime shuts down.
+                // Waiting for the previous task fails only while the runtime shuts down, so the
+                // error is ignored.
                 let _ = previous.await;
             }
             work.await;
@@ -190,7 +196,8 @@ impl Handle {
         self.background.lock().as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Resolves when the background requests so far have been answered or have timed out.
+    /// Resolves when all requests started in the background so far have been answered or have timed
+    /// out.
     pub fn settled(&self) -> impl Future<Output = ()> + use<> {
         let (done, settled) = tokio::sync::oneshot::channel::<()>();
         self.run_in_background(async move { drop(done) });

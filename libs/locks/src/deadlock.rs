@@ -27,8 +27,9 @@ pub enum Verdict {
 
 type Waits<'a> = BTreeMap<i32, (&'a Entry, &'a Waiting)>;
 
-/// `now` is on the scale of [`Waiting::since`]. `other_blockers` returns the holders of the
-/// advisory lock that a process waits for.
+/// Checks whether the wait of `process_id` is part of a deadlock. `now` is in the unit of
+/// [`Waiting::since`]. `other_blockers` returns the holders of the advisory lock that a process
+/// waits for.
 pub fn check(
     process_id: i32,
     entries: &[Entry],
@@ -57,8 +58,9 @@ pub fn check(
     overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
 }
 
-/// The member of the cycle whose deadlock check would detect it, and the time of that check. This
-/// is the first check after the cycle formed, or the earliest check if all came before.
+/// The member of the cycle whose deadlock check would detect it, and the time of that check. That
+/// is the first check after the cycle formed or, if all checks were due before it formed, the
+/// earliest one.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;
@@ -75,8 +77,9 @@ fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
     (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
 }
 
-/// The last member of the cycle that waits for the next member only because it is queued behind it.
-/// Members are counted from the one that `first_to_check` returns.
+/// Finds the process to move ahead in its queue in order to break `cycle`. It is the last member
+/// that waits for the next member only because it is queued behind it. The cycle is taken to start
+/// at the member that `first_to_check` returns.
 fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
     let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
     if !cycle.iter().any(is_due) {
@@ -134,7 +137,7 @@ mod tests {
     use super::*;
     use crate::{Mode, Owner};
 
-    /// After every `deadlock_timeout`.
+    /// A time by which the `deadlock_timeout` of every waiter has passed.
     const LATE: i64 = 1_000;
 
     fn waits(process_id: i32, since: i64, holders: &[i32], ahead: &[i32]) -> Entry {
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn path_search_terminates_on_a_cycle_through_its_start() {
+    fn wait_graph_search_terminates_on_a_cycle_through_its_start() {
         let blockers = |owner: usize| [vec![1], vec![0, 2], vec![3], vec![]][owner].clone();
         assert_eq!(shortest_path(0, 3, blockers), Some(vec![0, 1, 2]));
         assert_eq!(shortest_path(0, 4, blockers), None);
@@ -185,13 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn cycle_may_pass_through_an_advisory_lock() {
+    fn deadlock_cycle_may_pass_through_an_advisory_lock() {
         let verdict = check(1, &[waits(1, 0, &[2], &[])], LATE, |_| vec![1]);
         assert_eq!(verdict, Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });
     }
 
     #[test]
-    fn cycle_through_a_queue_has_no_victim() {
+    fn deadlock_caused_by_queue_order_has_no_victim() {
         let entries = [waits(1, 0, &[3], &[]), waits(2, 0, &[1], &[]), waits(3, 0, &[], &[2])];
         assert_eq!(check(3, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
         assert_eq!(check(1, &entries, LATE, none), Verdict::NoCycle);
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn cycle_through_two_queues_moves_the_same_waiter_ahead_for_all_members() {
+    fn all_members_of_a_two_queue_deadlock_move_the_same_waiter_ahead() {
         let entries = [
             waits(1, 0, &[3], &[]),
             waits(2, 1, &[4], &[]),

@@ -31,17 +31,20 @@ impl Departures {
         self.0.insert(shard, Departure { map, to, owners, is_complete: false });
     }
 
-    /// Returns `false` if the departure was cancelled meanwhile.
+    /// Records that this node has stopped leading the shard. Returns `false` if the handover of its
+    /// locks was cancelled meanwhile.
     pub fn complete(&mut self, shard: ShardId) -> bool {
         self.0.get_mut(&shard).map(|departure| departure.is_complete = true).is_some()
     }
 
-    /// Forgets the departure, because the transfer has failed or the shard's locks have come back.
+    /// Forgets that the shard's locks were handed over, because the leader transfer has failed or
+    /// the locks have been handed back to this node.
     pub fn cancel(&mut self, shard: ShardId) {
         self.0.remove(&shard);
     }
 
-    /// Resumes serving the departed shards whose leadership this node has won back in an election.
+    /// Resumes serving row locks for each shard whose locks this node had handed over, if the node
+    /// has since been elected its leader again.
     pub fn reopen(&mut self, leads: impl Fn(ShardId) -> bool) {
         self.0.retain(|shard, departure| !(departure.is_complete && leads(*shard)));
     }
@@ -50,8 +53,8 @@ impl Departures {
         self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
     }
 
-    /// Returns the departed shards, each with its next leader, to which this release must be
-    /// forwarded.
+    /// Returns the shards to whose next leaders this lock release must be forwarded, because the
+    /// locks may have been copied there. Each shard is paired with its next leader.
     pub fn forward(&mut self, owner: Owner, sequences: &Range<u64>) -> Vec<(ShardId, u32)> {
         let mut successors = Vec::new();
         for (shard, departure) in &mut self.0 {

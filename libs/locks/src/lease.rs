@@ -1,7 +1,7 @@
 //! Leases and their expiry.
 //!
-//! The caller supplies the time, in any ordered unit: ticks for a [`crate::LockTable`], and cluster
-//! time for stored leases.
+//! The caller supplies the current time, in any ordered unit. A [`crate::LockTable`] uses a count
+//! of timer ticks, and leases that are stored in rows use cluster time.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -21,8 +21,8 @@ impl<T: Copy + Ord, V> Lease<T, V> {
     }
 }
 
-/// At most one lease for each owner. An expired lease stays until it is removed, so that the caller
-/// can first release or fence what the lease covered.
+/// A set of leases, at most one for each owner. An expired lease stays until it is removed, so that
+/// the caller can first release or fence what the lease covered.
 #[derive(Clone, Debug)]
 pub struct Leases<O, T, V>(HashMap<O, Lease<T, V>>);
 
@@ -40,7 +40,7 @@ impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
         &mut lease.value
     }
 
-    /// Returns `false` if the owner has no lease.
+    /// Extends the owner's lease to `until`. Returns `false` if the owner has no lease.
     pub fn renew(&mut self, owner: O, until: T) -> bool {
         self.0.get_mut(&owner).map(|lease| lease.until = until).is_some()
     }
@@ -59,12 +59,13 @@ impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
         self.0.get_mut(&owner).map(|lease| &mut lease.value)
     }
 
-    /// An owner without a lease gets one that has already expired.
+    /// Returns the value of the owner's lease. An owner without a lease first gets a new one that
+    /// has already expired.
     pub(crate) fn get_or_insert(&mut self, owner: O) -> &mut V {
         &mut self.0.entry(owner).or_default().value
     }
 
-    /// Returns `false` if the owner had no lease.
+    /// Removes the owner's lease. Returns `false` if it had none.
     pub fn remove(&mut self, owner: O) -> bool {
         self.0.remove(&owner).is_some()
     }

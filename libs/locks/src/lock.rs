@@ -18,12 +18,12 @@ pub trait Claimant {
     fn mode(&self) -> Mode;
 }
 
-/// An owner may hold a lock in several modes, but waits for it at most once. Advisory locks are
-/// stored in this form.
+/// The holders and waiters of one lock. An owner may hold the lock in several modes, but has at
+/// most one place in its queue. Advisory locks are stored in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
     pub holders: SmallVec<[H; 1]>,
-    /// In order of arrival.
+    /// The waiters, in order of arrival.
     pub queue: Vec<W>,
 }
 
@@ -34,7 +34,7 @@ impl<H, W> Default for Lock<H, W> {
 }
 
 impl<H: Claimant, W: Claimant<Owner = H::Owner>> Lock<H, W> {
-    /// The other owners' holders that block a request.
+    /// The holders, other than `owner` itself, whose modes conflict with a request in `mode`.
     pub fn conflicting_holders(&self, owner: H::Owner, mode: Mode) -> impl Iterator<Item = &H> {
         let holders = self.holders.iter();
         holders.filter(move |held| held.owner() != owner && held.mode().conflicts_with(mode))

@@ -1,5 +1,5 @@
-//! Requests to a lock table, and its responses. Nodes exchange them, so they change only by
-//! appended variants.
+//! Requests to a lock table, and its responses. These types are sent between nodes, so they may
+//! change only by appending variants.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::mode::Mode;
 use crate::table::RowLocks;
 
-/// A session. It runs one transaction at a time.
+/// The session that holds or requests a lock. It runs one transaction at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Owner {
     pub process_id: i32,
@@ -22,16 +22,16 @@ pub struct Owner {
 /// The policy for a key that another owner has locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wait {
-    /// Stop with [`Status::Busy`].
+    /// Do not wait: fail with [`Status::Busy`] if the lock is taken.
     No,
     /// Skip the key and continue with the next.
     Skip,
     Queue,
-    /// Like `Queue`, but ignores earlier waiters. This resolves a deadlock that is caused only by
-    /// the order of a queue.
+    /// Wait like `Queue`, but ignore earlier waiters. This resolves a deadlock that is caused only
+    /// by the order of a queue.
     Overtake,
-    /// Waits like `Queue`, unless waiting would create a deadlock in this lock table. In that case
-    /// it stops like `No`.
+    /// Wait like `Queue`, unless waiting would create a deadlock in this lock table. In that case
+    /// fail like `No`.
     Optional,
 }
 
@@ -46,15 +46,15 @@ pub struct Acquire {
     pub mode: Mode,
     pub keys: Vec<Bytes>,
     pub wait: Wait,
-    /// When the wait began. `check_at` is when its first deadlock check is due. Both are in
-    /// microseconds since 2000-01-01 UTC.
+    /// `since` is when the wait began, and `check_at` is when its first deadlock check is due. Both
+    /// are in microseconds since 2000-01-01 UTC.
     pub since: i64,
     pub check_at: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// How many leading keys were granted or skipped.
+    /// How many keys, counted from the start of the request, were granted or skipped.
     pub granted: usize,
     /// An upper bound on the commit timestamps of the earlier holders of these keys, as far as this
     /// lock table knows them. A read at this timestamp sees their writes.
@@ -65,10 +65,11 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Status {
     Granted,
-    /// The request is queued for the next key, behind this owner and its sequence number.
+    /// The first key that was not granted is locked, and the request now waits for it. The fields
+    /// identify the blocking session and the sequence number of its lock request.
     Queued(Owner, u64),
     Busy,
-    /// The table has no room for another lock.
+    /// The lock table has reached its memory limit.
     Full,
     /// The shard has no leader, or the leader did not respond.
     Unavailable,
@@ -100,8 +101,8 @@ pub enum Request {
         shard: ShardId,
         rows: RowLocks,
     },
-    /// A release that the shard's previous leader received and passes on. Sent only after an
-    /// `Import`.
+    /// A lock release that the shard's previous leader received and forwards to its successor. It
+    /// is sent only after an `Import`.
     Forwarded {
         owner: Owner,
         sequences: Range<u64>,
@@ -133,7 +134,8 @@ pub struct Entry {
 pub struct Waiting {
     pub since: i64,
     pub check_at: i64,
-    /// The wait ends by its own timeout ([`Wait::Optional`]), so it is never part of a deadlock.
+    /// Whether the wait ends by its own timeout ([`Wait::Optional`]). Such a wait is never treated
+    /// as part of a deadlock.
     pub is_optional: bool,
     /// Process ids of the conflicting holders.
     pub holders: Vec<i32>,

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// PostgreSQL waits for uncommitted index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
-    /// Waits until no transaction is inserting or deleting the key. It is not held afterwards.
+    /// Waits until no transaction is inserting or deleting the key. A lock in this mode is only
+    /// waited for, and never held.
     Probe,
     KeyShare,
     Share,
@@ -62,7 +63,7 @@ impl Mode {
         self >= Mode::AccessShare
     }
 
-    /// Weak modes never conflict with each other.
+    /// Whether this is one of the weak modes, which never conflict with each other.
     pub fn is_weak(self) -> bool {
         use Mode::{AccessShare, KeyShare, Probe, RowExclusive, RowShare};
         matches!(self, Probe | KeyShare | AccessShare | RowShare | RowExclusive)
@@ -83,7 +84,8 @@ impl Mode {
     }
 }
 
-/// The modes that one owner holds on one key, stored as the set of modes that conflict with them.
+/// The lock modes that one session holds on one key. They are stored as the set of modes that
+/// conflict with any of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ModeSet(u16);
 
@@ -92,7 +94,8 @@ impl ModeSet {
         ModeSet(self.0 | CONFLICTS[mode as usize])
     }
 
-    /// Whether taking `mode` too would change nothing.
+    /// Whether the modes already held conflict with everything that `mode` conflicts with, so that
+    /// taking `mode` as well would change nothing.
     pub fn covers(self, mode: Mode) -> bool {
         self.with(mode) == self
     }
@@ -116,7 +119,7 @@ mod tests {
     ];
 
     #[test]
-    fn conflicts_are_symmetric_and_need_a_strong_mode() {
+    fn lock_mode_conflicts_are_symmetric_and_weak_modes_never_conflict() {
         for one in ROWS.into_iter().chain(TABLES) {
             for other in ROWS.into_iter().chain(TABLES) {
                 assert_eq!(one.conflicts_with(other), other.conflicts_with(one));
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn row_mode_covers_exactly_the_weaker_modes() {
+    fn row_lock_mode_implies_exactly_the_weaker_modes() {
         for held in ROWS {
             for wanted in ROWS {
                 assert_eq!(ModeSet::default().with(held).covers(wanted), wanted <= held);

@@ -1,7 +1,8 @@
-//! Sends lock requests to the nodes whose tables hold the keys.
+//! Sends lock requests to the nodes whose lock tables are responsible for the keys.
 //!
-//! Every statement takes weak table locks, so those stay on its own node. Strong ones visit all
-//! nodes in the order of their ids, and leave out the nodes that do not answer.
+//! Every statement takes weak table locks, so a weak lock is taken only on the session's own node.
+//! A strong table lock is taken on all nodes in the order of their ids, skipping nodes that do not
+//! answer.
 
 mod handover;
 #[cfg(test)]
@@ -39,7 +40,8 @@ pub trait Network: Send + Sync {
 
     fn leader(&self, shard: ShardId) -> Option<u32>;
 
-    /// All nodes that may answer, in ascending order. `sql_only` leaves out those without sessions.
+    /// The ids of all nodes that may answer lock requests, in ascending order. With `sql_only`,
+    /// nodes that serve no SQL sessions are left out.
     fn nodes(&self, sql_only: bool) -> Vec<u32>;
 
     /// Runs [`NodeRouter::serve`] on another node. Resolves within a bounded time.
@@ -48,11 +50,12 @@ pub trait Network: Send + Sync {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Target {
-    /// The nodes that the request concerns: by key for [`Request::Acquire`], otherwise all nodes.
+    /// The request goes wherever it applies: a [`Request::Acquire`] to the nodes that are
+    /// responsible for its keys, and any other request to all nodes.
     Cluster,
     Node(u32),
-    /// `node`, which was asked for row locks, and also the current leaders of the shards of those
-    /// locks. `shards` is a bit set in which shard `n` is bit `n % 64`.
+    /// The request goes to `node`, which was earlier asked for row locks, and also to the current
+    /// leaders of those locks' shards. `shards` is a bit set in which shard `n` is bit `n % 64`.
     Leader {
         node: u32,
         shards: u64,
@@ -64,7 +67,8 @@ fn bit(shard: ShardId) -> u64 {
 }
 
 impl Target {
-    /// Extends this target to cover `other`, if both are for the same node.
+    /// Extends this target to cover `other` too, if both are for the same node. Returns whether it
+    /// now covers `other`.
     pub(crate) fn absorb(&mut self, other: Target) -> bool {
         match (self, other) {
             (Target::Leader { node, shards }, Target::Leader { node: same, shards: more })
@@ -244,7 +248,8 @@ impl NodeRouter {
         self.ask(node, request).await
     }
 
-    /// Reports either all keys or none as granted.
+    /// Sends each part of a lock request to its node, all in parallel. The result reports either
+    /// all keys or none as granted.
     async fn acquire_in_parallel(&self, parts: Vec<(u32, Acquire)>, keys: usize) -> Option<Grant> {
         let calls: Vec<_> = parts.into_iter().map(|(node, part)| self.ask(node, part)).collect();
         let grants: Vec<Grant> = join_all(calls).await.into_iter().collect::<Option<_>>()?;
@@ -258,7 +263,8 @@ impl NodeRouter {
         })
     }
 
-    /// Takes a strong table lock on every SQL node in turn. Handles only the first key.
+    /// Takes a strong table lock on every node that serves SQL, one node after another. Only the
+    /// first key of the request is locked.
     async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
         let mut horizon = Timestamp::ZERO;

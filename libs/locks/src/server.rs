@@ -17,7 +17,8 @@ use crate::table::{LockTable, RowLocks};
 
 /// How often leases are renewed and checked.
 pub const TICK: Duration = Duration::from_secs(1);
-/// A queued request is answered after this long, and must be repeated.
+/// The longest time that the server holds a queued lock request. It then replies, and the requester
+/// must repeat the request.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
 /// The maximum size of the locks copied for one shard, measured in the same way as
@@ -29,7 +30,8 @@ pub struct Server(Mutex<State>);
 struct State {
     table: LockTable,
     departures: Departures,
-    /// The requests that wait, with their sequence numbers. Dropping a sender ends the request.
+    /// Each session's waiting lock request, with its sequence number. Dropping the sender makes the
+    /// server stop waiting and reply.
     wakers: HashMap<Owner, (u64, oneshot::Sender<()>)>,
 }
 
@@ -55,7 +57,7 @@ impl State {
 }
 
 impl Server {
-    /// `lease` is rounded up to whole ticks.
+    /// Starts a node's lock server. The lease duration `lease` is rounded up to whole ticks.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -125,8 +127,8 @@ impl Server {
             state.wakers.insert(request.owner, (request.sequence, waker));
             (grant, woken)
         };
-        // If some keys were granted, reply without waiting, because `lock_timeout` applies to each
-        // key separately.
+        // If some keys were granted, reply without waiting for the next key, because `lock_timeout`
+        // applies to each key separately.
         if first.granted > 0 || !matches!(tokio::time::timeout(POLL, woken).await, Ok(Ok(()))) {
             return Some(first);
         }

@@ -7,7 +7,8 @@ use crate::{Error, Frame};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// `request` is the protocol's code for the method or step; 0 is AuthenticationOk.
+    /// An authentication message. `request` is the protocol's code for the method or step; 0 is
+    /// AuthenticationOk.
     Authentication {
         request: u32,
         data: Vec<u8>,
@@ -19,7 +20,7 @@ pub enum Message {
     },
     RowDescription(Vec<Column>),
     DataRow(Row),
-    /// Carries the command tag.
+    /// The statement has completed. Holds its command tag.
     CommandComplete(String),
     EmptyQuery,
     CopyIn,
@@ -122,7 +123,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// `None` if the values do not fill the body exactly.
+    /// Validates the body of a DataRow message. Returns `None` if the values do not fill it
+    /// exactly.
     pub fn parse(body: Vec<u8>) -> Option<Row> {
         let mut reader = Reader(&body);
         for _ in 0..reader.u16()? {
@@ -131,7 +133,7 @@ impl Row {
         reader.0.is_empty().then_some(Row { body })
     }
 
-    /// NULL is `None`.
+    /// The row's values, with `None` for NULL.
     pub fn values(&self) -> impl Iterator<Item = Option<&[u8]>> {
         let mut reader = Reader(&self.body[2..]);
         std::iter::from_fn(move || reader.value())
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn diagnostic_ignores_unknown_fields() {
+    fn error_response_parser_ignores_unknown_fields() {
         let error = Diagnostic::parse(b"SFATAL\0C57P01\0Mbye\0P7\0zfuture\0\0");
         assert!(error.is_fatal());
         assert_eq!((&*error.code, &*error.message, error.position), ("57P01", "bye", Some(7)));

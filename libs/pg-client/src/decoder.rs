@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use bytes::{Buf, BytesMut};
 use postgres_protocol::message::backend::Header;
 
-/// The type byte and the length field.
+/// The size of a message header: the type byte and the length field.
 const HEADER_BYTES: usize = 5;
 pub(crate) const READ_BYTES: usize = 16 << 10;
 
@@ -26,7 +26,8 @@ pub enum Frame {
 pub struct Decoder {
     buffer: BytesMut,
     maximum_bytes: usize,
-    /// The part of an oversized message that has not arrived yet.
+    /// The number of bytes of an oversized message that have not arrived yet. They are discarded on
+    /// arrival.
     bytes_to_discard: usize,
 }
 

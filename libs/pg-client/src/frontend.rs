@@ -66,7 +66,8 @@ pub fn parse(statement: &str, sql: &str, parameter_types: &[u32]) -> io::Result<
     encode(|buffer| codec::parse(statement, sql, parameter_types.iter().copied(), buffer))
 }
 
-/// An empty list of formats selects text for all values, and a single format applies to all.
+/// Encodes a Bind message. An empty list of formats selects text for all values, and a single
+/// format applies to all values.
 pub fn bind(
     portal: &str,
     statement: &str,
@@ -89,17 +90,17 @@ pub fn bind(
     })
 }
 
-/// `target` is `S` for a prepared statement and `P` for a portal.
+/// Encodes a Describe message. `target` is `S` for a prepared statement and `P` for a portal.
 pub fn describe(target: u8, name: &str) -> io::Result<Vec<u8>> {
     encode(|buffer| codec::describe(target, name, buffer))
 }
 
-/// `target` is `S` for a prepared statement and `P` for a portal.
+/// Encodes a Close message. `target` is `S` for a prepared statement and `P` for a portal.
 pub fn close(target: u8, name: &str) -> io::Result<Vec<u8>> {
     encode(|buffer| codec::close(target, name, buffer))
 }
 
-/// A `row_limit` of 0 fetches all rows.
+/// Encodes an Execute message. A `row_limit` of 0 fetches all rows.
 pub fn execute(portal: &str, row_limit: i32) -> io::Result<Vec<u8>> {
     encode(|buffer| codec::execute(portal, row_limit, buffer))
 }

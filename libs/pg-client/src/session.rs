@@ -16,7 +16,7 @@ const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
-/// Every session starts with `client_encoding = UTF8`.
+/// The parameters of a login. Every session also starts with `client_encoding = UTF8`.
 #[derive(Clone, Copy, Default)]
 pub struct Login<'a> {
     pub user: &'a str,
@@ -90,7 +90,7 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Also returns the StartupMessage to send.
+    /// Starts the login. Returns the handshake's state and the StartupMessage to send.
     pub(crate) fn start(login: &Login<'_>) -> Result<(Handshake, Vec<u8>), Error> {
         let fixed =
             [("user", login.user), ("database", login.database), ("client_encoding", "UTF8")];

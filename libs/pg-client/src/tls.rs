@@ -114,7 +114,7 @@ fn read_roots(path: &Path) -> Result<RootCertStore, String> {
 /// holds the certificate's private key.
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts any certificate.
+    /// The verifier for the server's certificate; `None` accepts any certificate.
     web_pki: Option<Arc<WebPkiServerVerifier>>,
     ignores_name: bool,
     algorithms: WebPkiSupportedAlgorithms,

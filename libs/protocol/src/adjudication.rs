@@ -21,8 +21,9 @@ use crate::transaction::{
 pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;
 
-    /// As [`Commit::commit`], for a session whose client awaits the outcome. An implementation that
-    /// forwards commits for another process may have to reply to that client itself.
+    /// Commits like [`Commit::commit`], and names the session whose client awaits the outcome. An
+    /// implementation that forwards commits for another process may have to reply to that client
+    /// itself.
     fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
         self.commit(request)
     }
@@ -66,9 +67,9 @@ pub trait TimestampCloser: Send + Sync {
     ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>>;
 }
 
-/// A closed timestamp that a leader sends without a request, and without waiting for its appends in
-/// flight. The receiver may use it only once the entry at `closed.after` *and* all commits up to
-/// `in_flight_up_to` have been delivered.
+/// A closed timestamp that a leader sends without being asked, and without waiting for its appends
+/// in flight. The receiver may use it only after the journal has delivered the entry at
+/// `closed.after` *and* all commits up to `in_flight_up_to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PushedClosedTimestamp {
     pub closed: ClosedTimestamp,
@@ -91,12 +92,12 @@ pub struct Part {
     pub schema: Vec<SchemaUse>,
 }
 
-/// The extra contents of the deciding shard's [`Prepare`].
+/// The fields that only the deciding shard receives in its [`Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecidingPart {
     /// The other shards, whose votes are needed.
     pub participants: Vec<ShardId>,
-    /// The writes of all shards.
+    /// All of the transaction's writes, including those that other shards validate.
     pub writes: Vec<DecidedWrite>,
     pub row_deltas: Vec<RowDelta>,
 }
@@ -123,7 +124,7 @@ pub struct Vote {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum VoteAnswer {
-    /// Valid for every `minimum <= tau_commit <= tau_max`.
+    /// The shard agrees to a commit at any timestamp with `minimum <= tau_commit <= tau_max`.
     Yes {
         minimum: Timestamp,
         tau_max: Timestamp,
@@ -152,21 +153,21 @@ pub struct Decision {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StatusQuery {
     pub id: TransactionId,
-    /// Lets the shard answer `NotCommitted` for a transaction that it has never received, and
-    /// refuse it from then on.
+    /// The transaction's snapshot timestamp. With it, the shard can answer `NotCommitted` for a
+    /// transaction that it has never received, and refuse that transaction from then on.
     pub tau_start: Option<Timestamp>,
 }
 
 /// One shard's knowledge of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardStatus {
-    /// Durable.
+    /// The transaction is committed and durable.
     Committed { tau_commit: Timestamp },
     /// The transaction is not in this shard's journal, and never will be.
     NotCommitted,
     /// This shard has yet to decide, or its append is in flight.
     InProgress,
-    /// This shard is only a participant.
+    /// This shard is only a participant, so the outcome must be requested from `deciding_shard`.
     OtherShardDecides { deciding_shard: ShardId },
     /// The shard never received the transaction, has evicted its outcome, has lost track of its
     /// append, or is not the leader.

@@ -43,11 +43,11 @@ impl Deref for DeliveredTransaction {
     }
 }
 
-/// The next part of the merged history: the transactions of all journals above the previous
-/// delivery's watermark, up to this one's.
+/// The next part of the merged commit stream: the transactions of all journals that are above the
+/// previous delivery's watermark and at or below this delivery's watermark.
 #[derive(Clone, Debug, Default)]
 pub struct Delivery {
-    /// In order of `(tau_commit, journal)`.
+    /// The transactions, ordered by `(tau_commit, journal)`.
     pub transactions: Vec<DeliveredTransaction>,
     /// No later delivery has a commit at or below this timestamp.
     pub watermark: Timestamp,

@@ -46,7 +46,7 @@ numbered!(
     JournalId
 );
 numbered!(
-    /// A relation that owns keys: the first four bytes of each of its keys.
+    /// Identifies a relation that stores keys. The id is the first four bytes of each of its keys.
     TableId
 );
 numbered!(

@@ -33,7 +33,7 @@ pub enum JournalError {
     Full,
     /// The append queue is full: nothing was appended.
     Overloaded,
-    /// The append may or may not survive.
+    /// The entry may or may not be committed.
     Unknown { reason: String },
     /// The journal has stopped permanently.
     Closed { reason: String },
@@ -69,9 +69,9 @@ pub struct Leadership {
     pub term: u64,
     /// No timestamp above this was ever closed.
     pub ceiling: Timestamp,
-    /// No transaction was ever committed above this.
+    /// The journal holds no commit with a timestamp above this one.
     pub last_commit: Timestamp,
-    /// The last entry from before this term.
+    /// The position of the last entry from before this term.
     pub position: Position,
 }
 

@@ -17,9 +17,9 @@ pub const MAXIMUM_ENCODED_KEY_BYTES: usize = 65_534;
 pub const PRIMARY_INDEX: u16 = 1;
 /// Ids below this are system tables, such as [`DESCRIPTOR_TABLE`].
 pub const FIRST_USER_TABLE: u32 = 1_000;
-/// Ids from this on are temporary tables, which belong to one session and have no stored
-/// descriptor. The upper half of the id identifies the node incarnation that allocated it, so that
-/// the rows can be found after that node crashes.
+/// Table ids from this one on are temporary tables, which belong to one session and have no stored
+/// descriptor. The upper half of such an id identifies the node incarnation that allocated it, so
+/// that the table's rows can be found after that node crashes.
 pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
 /// Ids from this on are tables with a home region. That region's shard owns all keys of the table.
 /// The region is encoded in the [`HOME_BITS`] above the id's lower 24 bits, so changing a table's
@@ -29,7 +29,7 @@ pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
 /// [`ShardMap`].
 pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 const NUMBER_BITS: u32 = 24;
-/// Allows 64 home regions.
+/// The number of bits of a table id that hold its home region. This allows 64 home regions.
 pub const HOME_BITS: u32 = 6;
 
 /// The prefix that starts every key of `index` of `table`.
@@ -68,8 +68,9 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// The id for table `number` in the id range of tables that are sharded by their whole keys. A
-/// number that is too large for that range is used as the id unchanged.
+/// The id for table `number` in the id range of tables whose keys are hashed to shards in full,
+/// rather than by their leading bits. A number that is too large for that range is used as the id
+/// unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -118,7 +119,8 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// region's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardMap {
-    /// The number of shards, without those of home regions.
+    /// The number of shards to which stripes are hashed. The shards of home regions are not
+    /// included.
     shards: u32,
     homes: u32,
 }
@@ -162,6 +164,8 @@ fn whole_key_hash(key: &[u8]) -> u64 {
 }
 
 impl ShardMap {
+    /// Creates a map with `shards` shards and no home regions.
+    ///
     /// # Panics
     /// If `shards` is zero: a database without an adjudicator cannot commit.
     pub fn new(shards: u32) -> ShardMap {
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn homed_tables_use_their_home_shard_and_move_no_other_keys() {
+    fn tables_with_a_home_region_use_its_shard_and_other_keys_keep_theirs() {
         let (plain, map) = (ShardMap::new(4), ShardMap::new(4).with_homes(3));
         assert_eq!((map.shard_count(), map.home_of_shard(ShardId(3))), (7, None));
         for home in 0..3 {
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn composite_keys_and_common_prefixes_spread_in_new_tables_only() {
+    fn keys_with_a_common_prefix_spread_over_shards_only_with_whole_key_hashing() {
         let map = ShardMap::new(4);
         let composite = |table: TableId, n: i64| {
             [integer_key(table.0, n), integer_key(0, 7).split_off(PREFIX_BYTES)].concat()

@@ -4,12 +4,13 @@
 //! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
 //! Successor ids need cluster version 3.
 
-/// The difference between an id and its successor. All other ids are below this.
+/// The difference between a node id and its successor id. Every original node id is below this.
 const SUCCESSOR_STEP: u32 = 1_000_000;
-/// SQL shows node ids as `integer`.
+/// The largest node id. SQL shows node ids as `integer`, so they must fit into an `i32`.
 const LARGEST_ID: u32 = i32::MAX.cast_unsigned();
 
-/// The id that the node's certificate names.
+/// The node's original id, without the multiple of a million that a successor id adds. The node's
+/// certificate names this id.
 pub fn original(node: u32) -> u32 {
     match node % SUCCESSOR_STEP {
         0 => node,
@@ -21,7 +22,7 @@ pub fn is_successor(node: u32) -> bool {
     original(node) != node
 }
 
-/// The next id with the same certificate; `None` if there are no more.
+/// The next successor id of `node`, which uses the same certificate; `None` if there are no more.
 pub fn successor(node: u32) -> Option<u32> {
     let next = node.checked_add(SUCCESSOR_STEP)?;
     (next <= LARGEST_ID && original(next) == original(node)).then_some(next)
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn successors_keep_the_original_id_and_fit_an_sql_integer() {
+    fn successor_node_ids_keep_the_original_id_and_fit_an_sql_integer() {
         let ids: Vec<u32> = std::iter::successors(Some(3), |node| successor(*node)).collect();
         assert_eq!(ids[..3], [3, 1_000_003, 2_000_003]);
         assert!(ids.iter().all(|node| original(*node) == 3 && i32::try_from(*node).is_ok()));

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 
 /// A page ends when it has this many bytes. Its last row may exceed the limit.
 pub const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 32..=2_048);
-/// Rows read before their average size is first estimated.
+/// The number of rows that a page reads first, in order to estimate the average row size.
 const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
 /// Rows requested for the first page. Each later request asks for four times as many. Large rows
 /// end a page earlier.
@@ -66,7 +66,7 @@ impl From<RemoteReadError> for ReadError {
 /// Encoded rows. Each is the key length and the value length (4 bytes each), the key and the value.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Page {
-    /// The range is not exhausted.
+    /// Whether the scanned range may have more rows after this page.
     pub more: bool,
     pub rows: Bytes,
 }
@@ -92,7 +92,8 @@ impl Page {
         while more && taken < rows && bytes.len() < PAGE_BYTES.get() {
             let mut is_cut = false;
             let visited = cursor.visit(step.min(rows - taken), &mut |key, value| {
-                // Large rows may follow small ones.
+                // Check the page size for every row: the number of rows requested was estimated
+                // from earlier rows, and these may be much larger.
                 is_cut = bytes.len() >= PAGE_BYTES.get();
                 if !is_cut {
                     taken += 1;
@@ -105,7 +106,7 @@ impl Page {
                 Ok(())
             })?;
             more = visited.more || is_cut;
-            // The number of further rows that fit, at the average size so far.
+            // Estimate how many more rows fit into the page, from the average row size so far.
             let average = bytes.len() / taken.max(1) + 1;
             step = (PAGE_BYTES.get().saturating_sub(bytes.len()) / average).max(1);
         }
@@ -133,14 +134,15 @@ impl Page {
 
 /// Fetches the pages of one scan.
 pub trait PageSource: Send + Sized + 'static {
-    /// About `rows` rows from the start of `rest`, the unread part of the range.
+    /// Fetches about `rows` rows from the start of `rest`, the unread part of the range.
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
 
     /// Ascending keys that split the range into at most `parts` parts; empty if it should not be
     /// split.
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError>;
 
-    /// A source for a parallel scan of another part.
+    /// Returns another source for the same rows, so that another part of a split scan can be read
+    /// in parallel.
     fn duplicate(&self) -> Self;
 }
 
@@ -149,7 +151,7 @@ pub struct PagedCursor<S> {
     source: S,
     /// The range that is not read yet.
     request: ScanRequest,
-    /// The rows that the limit still allows.
+    /// The number of rows that the scan's limit still allows; `None` without a limit.
     remaining: Option<u64>,
     next_rows: u32,
     /// Rows that are fetched but not yet returned.

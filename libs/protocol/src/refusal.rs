@@ -21,17 +21,21 @@ pub enum Refusal {
     Schema { table: TableId },
     /// `tau_start` is below the adjudicator's floor: 40001 (OC000).
     TooOld { floor: Timestamp },
-    /// An undecided transaction has fenced the key, and this one may not wait: 40001 (OC000).
+    /// Another transaction, which is still undecided, has fenced the key, and this transaction is
+    /// not allowed to wait for it: 40001 (OC000).
     Fenced { table: TableId, key: Bytes, holder: TransactionId },
-    /// The votes expired before the decision: 40001 (OC000).
+    /// The participating shards' votes expired before the deciding shard could commit: 40001
+    /// (OC000).
     Expired,
     /// The commit cannot be processed now. The request had no effect, and the caller may retry.
     Unavailable { reason: Unavailability },
-    /// A key is too long for storage: 54000. Raised by the submitting node, and never sent.
+    /// A key is too long for storage: 54000. The submitting node raises this itself, so it is never
+    /// sent between nodes.
     KeyTooLong { key_bytes: u64 },
     /// The disk has no room for the commit: 53100.
     DiskFull,
-    /// The cluster is not the primary: 25006. Raised by the submitting node, and never sent.
+    /// The cluster is not the primary: 25006. The submitting node raises this itself, so it is
+    /// never sent between nodes.
     ReadOnly,
 }
 
@@ -50,14 +54,14 @@ pub enum Unavailability {
     /// The node does not lead the shard and has recorded nothing. The same request may be sent to
     /// the next leader.
     NotLeader,
-    /// A shard lost its leader while it had the transaction. The refusal may be recorded, so a
-    /// retry needs a new transaction id.
+    /// A shard lost its leader while it was processing the transaction. The refusal may have been
+    /// recorded for this transaction id, so a retry needs a new id.
     LeadershipLost,
     /// Any other reason, such as overload. No code depends on the text.
     Other(String),
 }
 
-// These texts are part of the wire format.
+// The texts that represent `NotLeader` and `LeadershipLost` on the wire. They must not change.
 const NOT_LEADER_TEXT: &str = "this node does not lead the journal";
 const LEADERSHIP_LOST_TEXT: &str = "a journal lost its leader before it accepted the transaction";
 /// Cluster version 1 has no [`Refusal::DiskFull`], so it is sent as `Unavailable` with this code.
@@ -120,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusal_variants_are_sent_as_the_released_texts() {
+    fn commit_refusals_keep_the_wire_texts_of_earlier_releases() {
         const UNAVAILABLE_TAG: u8 = 5;
         for (refusal, text) in [
             (Refusal::NOT_LEADER, "this node does not lead the journal"),

@@ -12,13 +12,15 @@ pub enum ServiceId {
     Journal = 1,
     /// Commits, votes, status queries and closed timestamp requests.
     Shard = 2,
-    /// Flushed journal positions, for Raft log compaction.
+    /// Reports the journal positions that a node has flushed to storage, so that the Raft logs can
+    /// be trimmed.
     Trim = 3,
     /// A storage snapshot, in the format of cluster version 1.
     Snapshot = 4,
-    /// A starting node's address.
+    /// A starting node announces its address to the other nodes.
     Address = 5,
-    /// Subscriptions to closed timestamps, and the pushes.
+    /// Subscriptions to closed timestamps, and the closed timestamps that leaders push to
+    /// subscribers.
     ClosedTimestampPush = 8,
     /// Detects a node that starts on an old copy of its data directory.
     StaleDataCheck = 9,
@@ -32,7 +34,7 @@ pub enum ServiceId {
     ResumableSnapshot = 13,
     /// A shard's conflict history, in a planned leader transfer.
     Handover = 17,
-    /// Drain and undrain on behalf of a node that cannot commit.
+    /// Drains or undrains a node on its behalf, when that node cannot commit the change itself.
     Drain = 19,
     /// Clock samples, for cluster time.
     Clock = 20,
@@ -46,7 +48,7 @@ pub enum ServiceId {
     SqlPeer = 30,
     /// Row and table lock requests.
     Lock = 31,
-    /// Waits for another node's storage, to pace bulk loads.
+    /// Waits for another node's storage to catch up, in order to slow down bulk loads.
     FlowControl = 32,
     /// Reports for the web console.
     Console = 41,
@@ -54,7 +56,7 @@ pub enum ServiceId {
     Replacement = 50,
     /// Recovery after the loss of a majority of the voters.
     RecoveryOrder = 51,
-    /// A dry run of that recovery.
+    /// A dry run of the recovery after the loss of a majority of the voters.
     RecoveryPreview = 52,
     /// Replication between clusters. A node of another cluster reaches no other service.
     OtherClusters = 0xFFFE,

@@ -56,13 +56,13 @@ pub trait RowFilter: Send + Sync {
 /// result. A NULL column never passes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnTest {
-    /// Position in the stored row.
+    /// The column's position in the stored row.
     pub column: usize,
     pub type_oid: u32,
     /// Which comparison results pass, in this order: the column is less than, equal to, or greater
     /// than the constant.
     pub accepted: [bool; 3],
-    /// In the format of `encoding::write_datum`.
+    /// The constants to compare the column with, in the format of `encoding::write_datum`.
     pub values: Vec<Vec<u8>>,
 }
 
@@ -83,9 +83,9 @@ pub enum Filtered {
 /// One range to read.
 #[derive(Clone)]
 pub struct ScanRequest {
-    /// Inclusive.
+    /// The start of the key range, inclusive.
     pub start: Bytes,
-    /// Exclusive.
+    /// The end of the key range, exclusive.
     pub end: Bytes,
     pub tau: Timestamp,
     pub direction: Direction,
@@ -107,7 +107,7 @@ pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Box<dyn Err
 /// The progress of one [`ScanCursor::visit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Visited {
-    /// The range is not exhausted.
+    /// Whether the scanned range may have more rows.
     pub more: bool,
     /// Rows examined, including those that the filter dropped.
     pub looked_at: usize,
@@ -181,7 +181,8 @@ pub trait ReadStorage: Send + Sync {
     /// Resolves when the watermark has reached `tau`, requesting closed timestamps if necessary.
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>>;
 
-    /// The latest version of `key` at or before `tau`. The caller must have waited for `tau`.
+    /// The latest version of `key` at or before `tau`. The caller must have waited for the
+    /// watermark to reach `tau`.
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError>;
 
     /// As [`ReadStorage::get`] for several keys. The results are in the order of the keys.
@@ -239,8 +240,8 @@ pub trait ReadStorage: Send + Sync {
     /// Protects the versions visible at `tau` from garbage collection until the pin is dropped.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin;
 
-    /// As [`ReadStorage::pin_snapshot`], for a snapshot older than its session's current
-    /// transaction. It may cost more.
+    /// Pins a snapshot like [`ReadStorage::pin_snapshot`], for a timestamp that is older than the
+    /// session's current transaction. This may be more expensive.
     fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.pin_snapshot(tau)
     }

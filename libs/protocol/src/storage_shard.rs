@@ -22,7 +22,7 @@ use crate::key::{FIRST_USER_TABLE, stripe_hash, table_of};
 /// The number of hash slots, and so the most storage shards.
 pub const SLOTS: u16 = 256;
 
-/// The slots in `start..end`.
+/// The rows that a storage node holds: those in the hash slots `start..end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageShard {
     pub start: u16,
@@ -93,7 +93,7 @@ impl fmt::Display for StorageShard {
 impl FromStr for StorageShard {
     type Err = String;
 
-    /// `3/4` is the third of four parts.
+    /// Parses `part/total`. For example, `3/4` is the third of four equal ranges of hash slots.
     fn from_str(text: &str) -> Result<StorageShard, String> {
         let numbers = text.split_once('/').map(|(part, of)| (part.parse(), of.parse::<u16>()));
         match numbers {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn divide_assigns_each_slot_to_its_first_holder() {
+    fn each_hash_slot_is_assigned_to_the_first_storage_node_that_holds_it() {
         let holders = [('a', shard("2/4")), ('b', shard("1/2")), ('c', StorageShard::ALL)];
         let divided = vec![('b', shard("1/4")), ('a', shard("2/4")), ('c', shard("2/2"))];
         assert_eq!(StorageShard::ALL.divide(&holders), Some(divided));

@@ -11,11 +11,12 @@ use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Zero unless thresholds are tiny.
+/// The seed that determines the tiny thresholds of a test; zero if thresholds have their normal
+/// values.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// In test mode, a threshold grows to the units handled so far divided by this. See
-/// [`Threshold::after`].
+/// When tests make the thresholds tiny, each threshold still grows with the work done: it is at
+/// least the number of units handled so far, divided by this constant. See [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
 /// Turns on the test mode in which all thresholds are tiny. It applies to the whole process, and
@@ -24,8 +25,9 @@ pub fn make_tiny(seed: NonZeroU64) {
     SEED.store(seed.get(), Ordering::Relaxed);
 }
 
-/// In test mode, grows `capped`, a result of [`Threshold::cap`], with the `done` units handled so
-/// far, as [`Threshold::after`] does. Otherwise returns `capped` unchanged.
+/// Lets a limit grow during a long operation when tests have made all thresholds tiny. `capped` is
+/// a result of [`Threshold::cap`], and it grows with `done`, the number of units handled so far, as
+/// in [`Threshold::after`]. Outside that test mode, returns `capped` unchanged.
 pub fn grown(capped: usize, done: usize) -> usize {
     match SEED.load(Ordering::Relaxed) {
         0 => capped,
@@ -33,7 +35,8 @@ pub fn grown(capped: usize, done: usize) -> usize {
     }
 }
 
-/// A count, a size in bytes, or a time in milliseconds.
+/// A value at which the server switches strategy, and which tests can make tiny. It is a count, a
+/// size in bytes, or a time in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Threshold {
     normal: usize,
@@ -44,7 +47,8 @@ pub struct Threshold {
 }
 
 impl Threshold {
-    /// `tiny` is the range of values in test mode.
+    /// Creates a threshold whose value is `normal`, or a value from `tiny` when tests have made all
+    /// thresholds tiny.
     #[track_caller]
     pub const fn new(normal: usize, tiny: RangeInclusive<usize>) -> Threshold {
         let (least, most) = (*tiny.start(), *tiny.end());
@@ -89,7 +93,8 @@ impl Threshold {
         Duration::from_millis(self.get() as u64)
     }
 
-    /// Each power of two in the range is about equally likely.
+    /// Picks a pseudo-random test value for this threshold from `seed`. Each power of two in the
+    /// threshold's test range is about equally likely.
     #[cold]
     fn draw(&self, seed: u64, done: usize) -> usize {
         let random = mix(mix(seed) ^ self.salt);
@@ -117,14 +122,14 @@ mod tests {
     const ROWS: Threshold = Threshold::new(1_000, 2..=9);
 
     #[test]
-    fn threshold_is_normal_without_a_seed() {
+    fn threshold_has_its_default_value_outside_test_mode() {
         assert_eq!((ROWS.get(), ROWS.after(1 << 30)), (1_000, 1_000));
         assert_eq!(Threshold::unlimited(1..=4).cap(77), 77);
         assert_eq!(grown(77, 1 << 30), 77);
     }
 
     #[test]
-    fn seeds_draw_exactly_the_tiny_range() {
+    fn test_mode_threshold_takes_exactly_the_values_of_its_test_range() {
         let drawn: BTreeSet<usize> = (1..500).map(|seed| ROWS.draw(seed, 0)).collect();
         assert_eq!(drawn, (2..=9).collect());
     }

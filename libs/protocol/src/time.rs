@@ -57,7 +57,7 @@ pub struct ClockReading {
 }
 
 impl ClockReading {
-    /// A reading without error, which a single node may assume of its own clock.
+    /// A clock reading with no uncertainty. A single node may treat its own clock as exact.
     pub fn exact(now: Timestamp) -> ClockReading {
         ClockReading { earliest: now, latest: now }
     }

@@ -16,13 +16,13 @@ pub const OUTCOME_RETENTION_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 /// How a transaction uses a key, for conflict detection (`docs/internals/commit-protocol.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConflictClass {
-    /// Insert, delete, update of a key column, `FOR UPDATE`.
+    /// The row is inserted or deleted, has a key column updated, or is locked with `FOR UPDATE`.
     Exclusive,
     /// Update of non-key columns.
     NonKeyUpdate,
-    /// A [`RowDelta`], `FOR SHARE`.
+    /// The row is changed by a [`RowDelta`], or locked with `FOR SHARE`.
     Delta,
-    /// A foreign key's parent, `FOR KEY SHARE`.
+    /// The row is referenced by a foreign key, or locked with `FOR KEY SHARE`.
     KeyShare,
     /// A read under `SERIALIZABLE`.
     Read,
@@ -32,7 +32,7 @@ pub enum ConflictClass {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Write {
     pub key: Bytes,
-    /// `None` deletes.
+    /// The new value; `None` deletes the key.
     pub value: Option<Bytes>,
     /// `None` skips the conflict check. For example, an entry of a non-unique index needs none,
     /// because the key of its row is checked.
@@ -46,14 +46,14 @@ pub struct Write {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RowDelta {
     pub key: Bytes,
-    /// At most one per column.
+    /// The increments to apply to the row, at most one per column.
     pub deltas: Vec<Delta>,
 }
 
 /// An increment of one `bigint` column. The column must be present in the stored row and not null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Delta {
-    /// Position in the stored row.
+    /// The column's position in the stored row.
     pub column: u16,
     pub amount: i64,
 }
@@ -78,14 +78,14 @@ pub struct RangeCheck {
 pub struct Gap {
     /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
-    /// The keys in which other transactions must not add entries. The range starts at `floor`, or
-    /// at the indexed values of the new row's *neighbour*: the nearest existing entry, which rules
-    /// out conflicts below itself.
+    /// The key range in which other transactions must not add index entries. It starts at `floor`,
+    /// or at the indexed values of the nearest existing entry (the new row's *neighbour*), because
+    /// that entry rules out conflicts below itself.
     pub range: RangeCheck,
 }
 
 /// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every
-/// shard checks its own copy.
+/// shard tracks changes of the definition itself, and checks the transaction against them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
     /// The transaction writes rows of the table. Conflicts with any change of the definition since
@@ -139,7 +139,7 @@ pub struct DecidedTransaction {
 }
 
 impl DecidedTransaction {
-    /// Bytes of keys and values.
+    /// The total size of the transaction's keys, values and deltas, in bytes.
     pub fn size_bytes(&self) -> usize {
         size_of_writes(&self.writes) + size_of_row_deltas(&self.row_deltas)
     }
@@ -150,12 +150,12 @@ impl DecidedTransaction {
     }
 }
 
-/// Bytes of keys and values.
+/// The total size of the writes' keys and values, in bytes.
 pub fn size_of_writes(writes: &[DecidedWrite]) -> usize {
     writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len)).sum()
 }
 
-/// Bytes of keys and amounts.
+/// The total size of the deltas' keys and increments, in bytes.
 pub fn size_of_row_deltas(row_deltas: &[RowDelta]) -> usize {
     row_deltas.iter().map(|one| one.key.len() + one.deltas.len() * size_of::<Delta>()).sum()
 }
@@ -174,7 +174,7 @@ pub enum Outcome {
         tau_commit: Timestamp,
     },
     Refused(Refusal),
-    /// The append may or may not survive. Reported as 08007, never as an abort.
+    /// The transaction may or may not be committed. This is reported as 08007, never as an abort.
     Unknown {
         reason: String,
     },

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn active_version_is_shared_and_never_falls() {
+    fn active_cluster_version_is_shared_and_never_falls() {
         let active = ActiveVersion::new(ClusterVersion::V1);
         let clone = active.clone();
         assert!(clone.allows(ClusterVersion::V1) && !clone.allows(ClusterVersion::V2));

@@ -23,7 +23,7 @@ pub trait Clock: Send + Sync {
         true
     }
 
-    /// The time that users see. It goes back when wall clocks are set back.
+    /// The time of day that users see. Unlike `now`, it goes back when wall clocks are set back.
     fn time_of_day(&self) -> Timestamp {
         self.now().latest
     }

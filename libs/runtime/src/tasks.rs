@@ -8,12 +8,12 @@ use std::pin::Pin;
 
 use tokio::task::JoinHandle;
 
-/// As [`tokio::spawn`].
+/// Spawns a task like [`tokio::spawn`], but boxes the future to reduce code size.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(Box::pin(task) as Pin<Box<dyn Future<Output = T> + Send>>)
 }
 
-/// As [`tokio::task::spawn_blocking`].
+/// Runs `work` like [`tokio::task::spawn_blocking`], but boxes the closure to reduce code size.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {

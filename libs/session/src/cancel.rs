@@ -12,8 +12,8 @@ use tokio::sync::futures::Notified;
 use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
-/// The number of per-node ranges of process ids. It is the most that fit into a positive `i32`
-/// while leaving ids above them for background workers.
+/// The number of ranges of process ids; each node uses one range. This is the most that fit into a
+/// positive `i32` while leaving ids above them for background workers.
 const PROCESS_ID_RANGES: u32 = 2_146;
 
 /// The process ids of a node's clients: 3,000,000 to 3,999,999 on node 3.
@@ -77,8 +77,8 @@ impl SessionHandle {
         &self.key
     }
 
-    /// The owner of the session's anonymous record types (`functions::record_shapes`). It keeps
-    /// them alive while the session moves between the query processors of one process.
+    /// Holds the session's anonymous record types (`functions::record_shapes`), and keeps them
+    /// alive while the session moves between the query processors of one process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn signal_before_first_poll_is_not_lost() {
+    async fn session_signal_before_first_poll_is_not_lost() {
         let registry = CancelRegistry::default();
         let handle = registry.register(7, CancelKey(vec![0; 4])).expect("free id");
         for signal in [SessionHandle::wake, SessionHandle::cancel_statement] {

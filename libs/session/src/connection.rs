@@ -53,7 +53,8 @@ pub struct Keepalive {
     pub user_timeout_millis: u32,
 }
 
-/// Sets the options on the socket under a stream, whose type only the gateway knows.
+/// Sets the TCP keepalive options on the socket under a stream. The gateway supplies this function,
+/// because only it knows the stream's concrete type.
 pub type KeepaliveSetter = fn(&dyn Any, Keepalive);
 
 /// One message from the client: its type byte and its body.
@@ -165,8 +166,8 @@ impl ClientConnection {
         std::mem::take(&mut self.input)
     }
 
-    /// Returns the unused part of [`ClientConnection::take_input`] to the front of the input
-    /// buffer.
+    /// Puts back bytes that were taken with [`ClientConnection::take_input`] but not used. They go
+    /// to the front of the input buffer.
     pub fn restore_input(&mut self, mut bytes: BytesMut) {
         if !bytes.is_empty() {
             bytes.extend_from_slice(&self.input);
@@ -243,8 +244,8 @@ impl ClientConnection {
                 }
                 self.sent += sent as u64;
                 if sent == self.output.len() {
-                    // Unlike `advance`, this lets the next response reuse the buffer from its
-                    // start.
+                    // Use `clear` rather than `advance`, so that the next response reuses the
+                    // buffer from its start.
                     self.output.clear();
                 } else {
                     self.output.advance(sent);
@@ -263,7 +264,8 @@ impl ClientConnection {
         self.sent + self.output.len() as u64
     }
 
-    /// The output after `position`; `None` if part of it has been sent.
+    /// The buffered output from the stream offset `position` on; `None` if part of that output has
+    /// already been sent.
     pub fn unsent_since(&self, position: u64) -> Option<&[u8]> {
         self.output.get(usize::try_from(position.checked_sub(self.sent)?).ok()?..)
     }
@@ -291,8 +293,8 @@ impl ClientConnection {
         if self.flush().await.is_err() || self.stream.shutdown().await.is_err() {
             return;
         }
-        // Closing a socket with unread input resets the connection, and the client could lose the
-        // last messages.
+        // Read and discard the remaining input first. Closing a socket with unread input resets the
+        // connection, and the client could lose the last messages.
         let rest = async {
             let mut ignored = [0; 1_024];
             let mut left = LINGER_READS;

@@ -62,7 +62,7 @@ pub struct RoleCredentials {
     pub superuser: bool,
     /// `SCRAM-SHA-256$…`; `None` if no password was set.
     pub verifier: Option<String>,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the password expires, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
     pub connection_limit: i32,
     /// The role's own name, followed by the roles that it is a direct or indirect member of.
@@ -82,8 +82,9 @@ pub struct DatabaseAccess {
 
 /// Looks up roles and databases for authentication.
 pub trait Directory: Send + Sync {
-    /// Waits a bounded time until look-ups reflect every change acknowledged so far, on any node.
-    /// `false` if that could not be confirmed; look-ups then answer from what this node knows.
+    /// Waits, for a limited time, until lookups of roles and databases reflect every change
+    /// acknowledged so far on any node. Returns `false` if that could not be confirmed; lookups
+    /// then use this node's local state.
     fn catch_up(&self) -> BoxFuture<bool> {
         Box::pin(std::future::ready(true))
     }

@@ -17,7 +17,8 @@ pub struct SessionState {
     /// The minor version of protocol 3: 0 or 2.
     pub protocol_minor: u16,
     pub database: String,
-    /// Fixed at login, so the session never moves to a later database of the same name.
+    /// The OID of the session's database. It is fixed at login, so the session never moves to a
+    /// later database of the same name.
     pub database_oid: Oid,
     /// The role that logged in.
     pub session_user: String,
@@ -27,14 +28,14 @@ pub struct SessionState {
     pub current_user_oid: Oid,
     pub client: Option<SocketAddr>,
     pub tls: Option<String>,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the session started, in microseconds since 2000-01-01 UTC.
     pub started_at: i64,
     /// Settings that differ from the default, by lower-case name.
     pub settings: BTreeMap<String, String>,
     /// The values that RESET restores: those of the startup message and of `ALTER ROLE/DATABASE …
     /// SET`.
     pub reset_settings: BTreeMap<String, String>,
-    /// By name; the unnamed statement has the empty name.
+    /// The prepared statements by name. The unnamed statement has the empty name.
     pub prepared: BTreeMap<String, PreparedStatement>,
     /// The timestamp of the session's last commit. `tau_start` is never below it, so the session
     /// reads its own writes.
@@ -50,7 +51,7 @@ pub struct SessionState {
     /// The state of `random()`; `None` in a new session.
     pub random: Option<u64>,
     pub last_statement: Option<LastStatement>,
-    /// `None` in an internal session.
+    /// Properties of the gateway that admitted the session; `None` in an internal session.
     pub server: Option<ServerInfo>,
 }
 
@@ -85,7 +86,7 @@ pub struct HeldCursor {
     /// CURRENT OF`.
     pub tables: Vec<Oid>,
     pub scrolls: bool,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the cursor was declared, in microseconds since 2000-01-01 UTC.
     pub created_at: i64,
     pub position: u64,
     pub row_count: usize,
@@ -126,20 +127,21 @@ pub struct PreparedStatement {
     pub from_sql: bool,
     /// The zero-based index of this statement among those in `text`.
     pub position: usize,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the statement was prepared, in microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
     /// Type and modifier of each parameter, given or inferred.
     pub parameters: Vec<(Oid, i32)>,
-    /// `None` if the statement returns no rows.
+    /// The result columns; `None` if the statement returns no rows.
     pub columns: Option<Vec<ResultColumn>>,
-    /// `None` if the statement has not been analyzed.
+    /// The settings under which the statement's literals were interpreted; `None` if the statement
+    /// has not been analyzed.
     pub literal_settings: Option<LiteralSettings>,
 }
 
 /// The settings with which a statement's literals were evaluated when it was prepared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiteralSettings {
-    /// Microseconds since 2000-01-01 UTC.
+    /// The value that literals such as `'now'` had, in microseconds since 2000-01-01 UTC.
     pub now: i64,
     pub time_zone: String,
     pub date_order: LiteralDateOrder,

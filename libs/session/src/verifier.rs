@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verifier_round_trips_and_debug_hides_keys() {
+    fn scram_verifier_round_trips_and_debug_hides_keys() {
         let verifier = ScramVerifier {
             iterations: DEFAULT_ITERATIONS,
             salt: vec![7; 16],
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_verifiers_are_rejected() {
+    fn invalid_scram_verifiers_are_rejected() {
         let good = ScramVerifier {
             iterations: 1,
             salt: vec![1],

@@ -13,9 +13,9 @@ use types::{SqlError, SqlResult, sqlstate};
 /// What a temporary file belongs to. This selects the wording of its errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileOwner {
-    /// An operator of a running statement.
+    /// The file belongs to an operator of a running statement.
     Statement,
-    /// A write set, a bulk load or other state of a transaction.
+    /// The file holds a write set, a bulk load or other state of a transaction.
     Transaction,
 }
 
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn io_errors_have_the_owners_text_and_sqlstate() {
+    fn temporary_file_errors_have_expected_message_and_sqlstate() {
         const ENOSPC: i32 = 28;
         let full = io::Error::from_raw_os_error(ENOSPC);
         let error = FileOwner::Statement.error(Action::Write, &full);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn quota_is_shared_between_files_and_released_on_drop() {
+    fn temporary_file_quota_is_shared_between_files_and_released_on_drop() {
         let (used, closed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let create = || {
             let closed = Arc::clone(&closed);

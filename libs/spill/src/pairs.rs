@@ -40,11 +40,11 @@ fn compare_keys(left: &RunReader, right: &RunReader) -> Ordering {
 pub struct PairSorter {
     directory: PathBuf,
     memory_bytes: usize,
-    /// The pairs that are not in a run yet, as length-prefixed records.
+    /// The pairs that have not been spilled to a sorted run yet, as length-prefixed records.
     records: Vec<u8>,
     /// The offset of each record in `records`.
     offsets: Vec<u32>,
-    /// Created by the first spill.
+    /// The writer of the spill file, created by the first spill.
     writer: Option<RunWriter>,
     runs: Vec<Run>,
 }

@@ -49,7 +49,8 @@ impl RunWriter {
         RunWriter { file, block_bytes, buffer: Vec::new(), flushed_bytes: 0, run_start: 0 }
     }
 
-    /// Appends a record. One that fills a block is written without being copied.
+    /// Appends a record. A record of at least one block's size is written directly, without being
+    /// copied into the buffer.
     #[inline]
     pub fn append(&mut self, record: &[u8]) -> SqlResult<()> {
         if record.len() < self.block_bytes {
@@ -88,7 +89,7 @@ impl RunWriter {
         self.flushed_bytes
     }
 
-    /// Flushes, and returns the records since the previous call as a run.
+    /// Flushes the buffer, and returns the records appended since the previous call as one `Run`.
     pub fn end_run(&mut self) -> SqlResult<Run> {
         self.flush()?;
         let start = std::mem::replace(&mut self.run_start, self.flushed_bytes);
@@ -113,7 +114,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// The records between two results of [`RunWriter::offset`], clamped to this run.
+    /// Returns the part of this run that lies between two file offsets. The offsets must come from
+    /// [`RunWriter::offset`], and are clamped to this run.
     pub fn part(&self, offsets: Range<u64>) -> Run {
         let end = offsets.end.clamp(self.offsets.start, self.offsets.end);
         let start = offsets.start.clamp(self.offsets.start, end);
@@ -128,7 +130,7 @@ impl Run {
 
 /// A cursor over the records of a run.
 pub struct RunReader {
-    /// The part of the run that is not in `buffer` yet.
+    /// The part of the sorted run that has not been read into `buffer` yet.
     unread: Run,
     block_bytes: usize,
     buffer: Vec<u8>,
@@ -149,8 +151,8 @@ impl RunReader {
         &self.buffer[self.record.end..]
     }
 
-    /// Discards the current record, and reads until the buffer holds at least `wanted` bytes. The
-    /// lookahead must be shorter than `wanted`.
+    /// Discards the current record, and reads from the file until the buffer holds at least
+    /// `wanted` bytes. Fewer than `wanted` bytes must be buffered after the current record.
     fn refill(&mut self, wanted: usize) -> SqlResult<()> {
         self.buffer.drain(..self.record.end);
         self.record = 0..0;

@@ -57,7 +57,7 @@ fn assert_stably_sorted(mut sorted: SortedPairs, input: &[Pair]) {
 }
 
 #[test]
-fn runs_and_their_parts_round_trip_for_any_block_size() {
+fn spilled_runs_and_their_parts_round_trip_for_any_block_size() {
     for_each_seed(200, |random| {
         let mut writer = new_writer(random.random_range(1..100));
         for _ in 0..3 {
@@ -84,7 +84,7 @@ fn runs_and_their_parts_round_trip_for_any_block_size() {
 }
 
 #[test]
-fn truncated_record_is_reported_as_corruption() {
+fn truncated_spill_record_is_reported_as_corruption() {
     let mut writer = new_writer(64);
     writer.append(b"record").expect("written");
     let run = writer.end_run().expect("written");

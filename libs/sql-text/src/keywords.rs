@@ -6,13 +6,13 @@ use std::sync::LazyLock;
 /// The kinds of names that a keyword can be without quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Category {
-    /// Any name.
+    /// The keyword may be used as any kind of name.
     Unreserved,
-    /// A column or table, not a function or type.
+    /// The keyword may name a column or table, but not a function or type.
     ColumnName,
-    /// A function or type, not a column or table.
+    /// The keyword may name a function or type, but not a column or table.
     TypeOrFunctionName,
-    /// Only a label after AS.
+    /// The keyword may be used as a name only in a column label, after AS.
     Reserved,
 }
 

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_double_quotes_and_backslashes() {
+    fn literal_quoting_doubles_quotes_and_backslashes() {
         assert_eq!(quote_literal("it's"), "'it''s'");
         assert_eq!(quote_literal(r"a\'"), r"E'a\\'''");
         assert_eq!(quote_literal(""), "''");

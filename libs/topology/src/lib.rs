@@ -18,7 +18,8 @@ pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Topology {
-    /// The same for a primary and all its standbys: the id of the first primary.
+    /// The id of the global database, which a primary and all its standbys share. It is the cluster
+    /// id of the first primary.
     pub global_id: String,
     /// Rises with every switchover and failover. At most one cluster is primary in an epoch.
     pub epoch: u64,
@@ -54,7 +55,7 @@ pub enum ClusterRole {
     Primary,
     /// A primary that has stopped writes for a switchover whose outcome is not yet known.
     Switching,
-    /// Serves consistent reads.
+    /// Follows the primary, and serves consistent reads but no writes.
     Standby,
     /// A standby that is still copying rows, and serves no SQL.
     Seeding,
@@ -68,13 +69,14 @@ pub struct Node {
     pub id: u32,
     pub region: String,
     pub zone: String,
-    /// `None` for nodes that serve no SQL.
+    /// The address for SQL clients; `None` for a node that serves no SQL.
     pub sql_addr: Option<String>,
     /// The read-only SQL address, if the node has one.
     pub reader_addr: Option<String>,
     pub http_addr: String,
     pub node_addr: String,
-    /// For the answering node, the same as `/readyz`. For others: reachable and not drained.
+    /// Whether the node is ready. For the node that answered, this is the result of `/readyz`.
+    /// Another node counts as ready if it is reachable and not drained.
     pub ready: bool,
     /// The node's `--tags`.
     #[serde(default)]
@@ -90,7 +92,7 @@ impl ClusterRole {
         ClusterRole::Fenced,
     ];
 
-    /// As in JSON.
+    /// The role's name as it appears in JSON.
     pub fn name(self) -> &'static str {
         match self {
             ClusterRole::Primary => "primary",

@@ -158,8 +158,8 @@ impl CertificateStore {
         Ok(())
     }
 
-    /// As [`CertificateStore::reload`], but keeps open connections, even after their certificates
-    /// expire.
+    /// Reads the files again like [`CertificateStore::reload`], but leaves open connections open,
+    /// even after their certificates expire.
     pub fn reload_for_new_connections(&self) -> Result<(), OpenError> {
         self.configs.store(Arc::new(read(&self.files)?));
         Ok(())
@@ -217,7 +217,8 @@ fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(of_chain)?;
-    // A resumed session would skip the check of a certificate that has been replaced since.
+    // Disable TLS session resumption. A resumed session would skip the certificate check, even if
+    // the certificate has been replaced since.
     server.send_tls13_tickets = 0;
     let any_node =
         AnyNode { roots: roots.clone(), algorithms: provider.signature_verification_algorithms };

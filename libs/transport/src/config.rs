@@ -34,7 +34,7 @@ impl Class {
         Class::ALL.into_iter().find(|class| class.to_byte() == byte)
     }
 
-    /// The longest frame.
+    /// The maximum size of a frame in this traffic class.
     pub fn frame_bytes_max(self) -> usize {
         match self {
             Class::Control => 1 << 20,
@@ -64,7 +64,8 @@ pub const STREAMS_MAX: usize = 1024;
 /// A stream's flow control window: its bytes that are in flight or unread. One message may exceed
 /// it.
 pub const WINDOW_BYTES: usize = 1 << 20;
-/// Added to each message's length in the window, so that empty messages are limited too.
+/// The bytes that each message counts against a stream's flow-control window in addition to its
+/// length, so that empty messages are limited too.
 pub const MESSAGE_OVERHEAD: usize = 32;
 /// The maximum bytes queued for writing to one connection. One frame may exceed it.
 pub const OUTBOX_BYTES_MAX: usize = 8 << 20;
@@ -112,7 +113,8 @@ pub struct TransportConfig {
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub address_overrides: HashMap<String, String>,
     pub decommissioned: Arc<DecommissionedNodes>,
-    /// Sent to peers while this node has no cluster and is about to create one.
+    /// This node's claim to create a cluster. It is sent in reply to discovery probes while the
+    /// node has no cluster and is about to create one.
     pub claim: Arc<crate::discovery::Claim>,
     /// Replaces TCP for connections to other clusters, in simulations.
     pub remote_sockets: Option<Arc<dyn crate::Sockets>>,

@@ -32,7 +32,8 @@ const NO_SUCH_NAME: [&str; 2] = ["Name or service not known", "Name does not res
 pub struct Claim(AtomicU64);
 
 impl Claim {
-    /// Makes a claim unless there is one, and returns it.
+    /// Returns this node's claim to create a cluster, and draws a random one if the node has none
+    /// yet.
     pub fn make(&self) -> u64 {
         let new = rand::random::<u64>().max(1);
         self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)
@@ -83,7 +84,8 @@ async fn connect(address: &str) -> Result<TcpStream, Presence> {
 pub enum Presence {
     /// A node that waits to join a cluster.
     Waiting,
-    /// A node that is about to create a cluster, with its [`Claim`].
+    /// A node that is about to create a cluster. The value is its [`Claim`], a random number that
+    /// distinguishes it from other such nodes.
     Creating(u64),
     /// A node that belongs to a cluster.
     Member,
@@ -121,8 +123,8 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     answer.unwrap_or_else(|_| Presence::Unknown("it did not answer in time".to_owned()))
 }
 
-/// Rejects every handshake with `NoCluster` until the future is dropped. The cluster id in `config`
-/// must be zero.
+/// Answers discovery probes while this node waits to join a cluster: rejects every handshake with
+/// `NoCluster` until the future is dropped. The cluster id in `config` must be zero.
 pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn probe_reports_claim_until_withdrawn() {
+    async fn discovery_probe_reports_intent_to_create_a_cluster_until_withdrawn() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let mut config = TransportConfig::new([0; 16], 0, Security::Insecure);
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn routing_and_resolver_errors_do_not_prove_absence() {
+    fn discovery_does_not_treat_routing_and_resolver_errors_as_an_absent_node() {
         assert_eq!(presence_after(&ErrorKind::ConnectionRefused.into()), Presence::Absent);
         let resolver = std::io::Error::other("Temporary failure in name resolution");
         for error in [ErrorKind::HostUnreachable.into(), ErrorKind::TimedOut.into(), resolver] {

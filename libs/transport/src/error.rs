@@ -34,7 +34,7 @@ pub enum Refusal {
     Deadline,
     /// The peer has no such service.
     NoService { service: u16 },
-    /// This side is closing.
+    /// The local transport is shutting down.
     Closed,
 }
 

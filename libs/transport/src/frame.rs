@@ -10,7 +10,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Length, kind and id.
+/// The size of a frame header, which holds the length, the kind and the id.
 pub const HEADER_BYTES: usize = 4 + 1 + 8;
 /// Longer error reasons are truncated.
 const REASON_BYTES_MAX: usize = 512;

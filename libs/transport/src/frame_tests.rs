@@ -10,7 +10,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A change here is a new protocol version.
+/// These bytes are the wire format: changing them requires a new protocol version.
 #[test]
 fn frames_match_golden_bytes() {
     let body = Bytes::from_static(b"ab");

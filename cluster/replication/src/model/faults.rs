@@ -59,8 +59,8 @@ impl World {
     pub(super) fn contact(&self, at: usize, to: usize) -> Option<World> {
         let (own, other) = (&self.clusters[at], &self.clusters[to]);
         let (asker, asked) = (own.record(), other.record());
-        // A primary contacts only the clusters in its record. A standby can contact others too,
-        // through its `--standby-of` address.
+        // A primary contacts only the clusters listed in its replication record. A standby can also
+        // contact other clusters, through its `--standby-of` address.
         let is_known = asker.others().any(|one| one == other.id());
         if !is_known && asker.state.is_writable()
             || asker.directory.global_id != asked.directory.global_id
@@ -86,7 +86,7 @@ impl World {
         let received = if is_refused { None } else { receive(&asked, &request, check).ok()? };
         let mut answered = received.unwrap_or_else(|| asked.clone());
         if answered.state.is_writable() {
-            // A primary lists itself too.
+            // A primary also adds its own cluster to its directory of member clusters.
             let listed = answered.directory.observe(&summary(&answered), answered.state.timeline());
             answered.directory = listed.ok()?.unwrap_or(answered.directory);
         }

@@ -105,16 +105,18 @@ fn is_write(commit: &DecidedTransaction) -> bool {
 }
 
 struct Consumer {
-    /// `false` for an archive, which stores the stream's own position.
+    /// Whether the consumer is a standby. Otherwise it is an archive, which stores the stream
+    /// position unchanged.
     is_standby: bool,
     at: Checkpoint,
     writes: Vec<TransactionId>,
-    /// The source has been replaced since the rows were copied.
+    /// Whether the source's data directory has been replaced since this consumer copied its rows.
     may_have_diverged: bool,
 }
 
 impl Consumer {
-    /// Copies the rows of a source whose last step was a commit.
+    /// Creates a consumer with a copy of the rows of `source`. The last simulation step on `source`
+    /// must have been a commit.
     fn seed(is_standby: bool, source: &Directory, version: ClusterVersion) -> Consumer {
         let (watermark, ends) = (source.watermark, source.journals.iter());
         let ends = ends.map(|entries| Position(entries.len() as u64));
@@ -155,15 +157,17 @@ impl Consumer {
     }
 }
 
-/// The source, its consumers and the clock of one random run.
+/// The state of one random simulation: a source cluster, the consumers of its commit stream, and a
+/// clock.
 struct Run {
     random: StdRng,
     version: ClusterVersion,
     source: Directory,
-    /// The view of a node that lags: an earlier state of the source's current history.
+    /// The data directory of a node that lags: an earlier state of the source cluster's current
+    /// history.
     lagging: Directory,
     copies: Vec<Directory>,
-    /// An archive and two standbys.
+    /// The readers of the commit stream: an archive and two standbys.
     consumers: [Consumer; 3],
     clock: u64,
     divergences: usize,
@@ -199,7 +203,8 @@ impl Run {
         self.consumers.iter_mut().for_each(|consumer| consumer.may_have_diverged = true);
     }
 
-    /// A consumer asks a node whether it may continue, and acts on the verdict.
+    /// Lets a random consumer ask a node of the source whether it may continue streaming from its
+    /// position, and act on the verdict.
     fn consume(&mut self, judge: Judge, journal: usize, now: Timestamp) -> Result<(), String> {
         let Run { random, source, lagging, .. } = self;
         let consumer = &mut self.consumers[random.random_range(0..3)];
@@ -230,13 +235,14 @@ impl Run {
     }
 }
 
-/// One random run. Returns how many divergences were reported.
+/// Runs one random simulation. Returns how many divergences were reported.
 fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, String> {
     let mut run = Run::new(seed, version);
     let commit_weight = [1, 3, 10][run.random.random_range(0..3)];
     for step in 1..STEPS {
         run.clock += 1;
-        // No two steps have the same timestamp, whatever the clock does.
+        // Adding `step` gives each step a distinct timestamp, even if the simulated clock repeats a
+        // value.
         let now = Timestamp(run.clock * STEPS + step);
         let journal = run.random.random_range(0..run.source.journals.len());
         match run.random.random_range(0..36 + commit_weight) {
@@ -259,12 +265,12 @@ fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, S
 }
 
 #[test]
-fn after_rollbacks_a_consumer_has_a_prefix_of_the_history_or_is_refused() {
+fn standby_or_archive_continues_after_source_rollback_only_if_not_diverged() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let run = |seed| {
             simulate(seed, version, judge).unwrap_or_else(|violation| {
                 panic!(
-                    "{violation}; replay with SEED={seed} cargo test -p replication after_rollbacks"
+                    "{violation}; replay with SEED={seed} cargo test -p replication after_source_rollback"
                 )
             })
         };
@@ -275,7 +281,7 @@ fn after_rollbacks_a_consumer_has_a_prefix_of_the_history_or_is_refused() {
 }
 
 #[test]
-fn mutants_of_the_history_check_are_caught() {
+fn simulation_catches_deliberate_bugs_in_the_divergence_check() {
     let only_positions: Judge =
         |position, _, journals, applied| Ok(compare_positions(position, journals, applied));
     let no_positions: Judge = |position, snapshot, journals, applied| {
@@ -301,10 +307,10 @@ fn mutants_of_the_history_check_are_caught() {
     }
 }
 
-/// Two standbys end at the same write, and only one of them has an earlier write of another
-/// journal.
+/// Two standbys have the same last write, but only one of them has an earlier write from another
+/// journal. The divergence must be detected.
 #[test]
-fn torn_rollback_that_keeps_the_last_commit_is_detected() {
+fn standby_divergence_is_detected_when_rollback_shortens_only_one_journal() {
     let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };
     original.commit(0, Timestamp(1), LOCK_TABLE);
     let [mut ahead, mut behind] =

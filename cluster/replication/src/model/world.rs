@@ -1,4 +1,5 @@
-//! The steps that the clusters of the model can take, and the properties.
+//! The actions that clusters can take in the model of switchover and failover, and the properties
+//! that must hold.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
@@ -13,8 +14,8 @@ use crate::batch::changes_of;
 use crate::state::{Export, Step};
 use crate::timeline::{Checkpoint, TimelineId};
 
-/// The clock step in runs with rollbacks. Each rollback shifts the clock by a small offset, and
-/// this step is larger than any such offset.
+/// The step by which the model's clock advances when data directories can be rolled back. Each
+/// rollback shifts the clock by a small offset, and this step is larger than any such offset.
 const COARSE_STEP: u64 = 64;
 
 /// How many more actions of each kind operators and clients may take.
@@ -37,22 +38,24 @@ pub enum Action {
     /// Receives an announcement, given by its sender and its index among the sender's
     /// announcements.
     Receive(usize, usize),
-    /// Receives the next write or marker, or a snapshot, into memory.
+    /// A standby receives the primary's next write, switchover marker or snapshot into memory,
+    /// without applying it yet.
     Fetch,
-    /// Commits the fetched batch or snapshot, or exports the lost writes.
+    /// Commits what `Fetch` received (a batch of writes or a snapshot), or exports a former
+    /// primary's lost writes.
     Commit,
     TakeOver,
-    /// Loses the fetched batch or snapshot.
+    /// A standby crashes, and loses the batch or snapshot that it had fetched but not committed.
     Crash,
     FailOver,
     /// The cluster must copy the primary's rows again, because the primary's journals were trimmed
     /// or an operator has discarded this cluster's rows.
     Reseed,
-    /// A complete request and response with the given cluster. Unlike `Receive`, it also transfers
-    /// the directory and reports removals.
+    /// The cluster makes a complete request to the given cluster and gets its response. Unlike
+    /// `Receive`, this also transfers the directory of member clusters and reports removals.
     Contact(usize),
     Remove(usize),
-    /// The journal grows without a commit.
+    /// The cluster's journal grows by an entry that holds no commit.
     Idle,
     Copy,
     RollBack {
@@ -74,19 +77,19 @@ pub fn digest(value: impl Hash) -> u64 {
 pub struct World {
     pub(super) clusters: Vec<Rc<Cluster>>,
     pub(super) budget: Budget,
-    /// The last copy of each cluster's directory. Empty unless there may be removals or
-    /// replacements.
+    /// The last copy that an operator made of each cluster's data directory. Empty unless this
+    /// model allows removing standbys or replacing data directories.
     pub(super) copies: Vec<Option<Rc<Cluster>>>,
     pub(super) has_removal: bool,
     pub(super) replaced: u8,
     acknowledged: Rows,
-    /// For each write, the write before it on its primary.
+    /// For each write, the previous write of the primary that made it.
     parents: Vec<Option<u8>>,
     exported: Rows,
     timelines: Vec<TimelineId>,
 }
 
-/// Counters at the end of a run.
+/// Counts of what happened in one simulation, taken at its end.
 pub struct Ending {
     pub epoch: u64,
     pub exported: usize,
@@ -125,7 +128,8 @@ impl World {
         world
     }
 
-    /// Drops all announcements in the network except each cluster's last.
+    /// Simulates closed connections: drops all announcements that are still in the network, except
+    /// the last one of each cluster.
     pub(super) fn end_connections(&mut self) {
         for cluster in &mut self.clusters {
             let announced = &mut Rc::make_mut(cluster).announced;
@@ -154,8 +158,8 @@ impl World {
         (0..self.clusters.len()).flat_map(|at| of(at).map(move |action| (at, action))).collect()
     }
 
-    /// For random runs: progress is more likely than faults, and recent messages more than old
-    /// ones.
+    /// The relative probability of an action in a random simulation. Progress is more likely than
+    /// faults, and recent messages are more likely to be received than old ones.
     pub fn weight(&self, (_, action): (usize, Action)) -> u32 {
         match action {
             Action::Fetch | Action::Commit => 100,
@@ -167,20 +171,22 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // Wipe a directory only as the last replacement of a run, so that most runs still have
-            // data to roll back.
+            // Wipe a data directory only if this is the last replacement that the budget allows, so
+            // that most simulations still have data to roll back before that.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
 
-    /// `None` if the step is not possible or changes nothing.
+    /// Returns the state of the model after cluster `at` takes `action`; `None` if the action is
+    /// not possible or changes nothing.
     pub fn after(&self, (at, action): (usize, Action)) -> Option<World> {
         let (own, mut budget) = (&self.clusters[at], self.budget);
         let state = &own.state;
         let next = match action {
             Action::Write if own.is_read_only => return None,
             Action::Write => spend(&mut budget.writes).map(|()| state.clone()),
-            // The command does not repeat a pending request, and fails on a removed standby.
+            // The real switchover command does not repeat a pending request, and fails on a removed
+            // standby.
             Action::Request if state.request_deadline().is_some() || own.is_removed() => {
                 return None;
             }
@@ -237,8 +243,8 @@ impl World {
         world
     }
 
-    /// The primary of a timeline, if it accepts this cluster's requests. If not, the real standby
-    /// reports an error.
+    /// Finds the primary of `timeline`, if it accepts requests from the cluster `own`. Where this
+    /// returns `None`, a real standby would report an error.
     fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
         let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
         let source = &*self.clusters[at];
@@ -262,7 +268,9 @@ impl World {
                     Some(Verdict::Diverged) if !own.state.has_diverged() => {
                         Some(self.with(at, |own| own.commit(own.state.diverged(), &[])))
                     }
-                    // The wait for a former primary times out, and the standby seeds again.
+                    // The standby needs commits of an ended timeline and cannot get them. This
+                    // models its wait for the former primary timing out, after which it seeds
+                    // again.
                     _ if until.is_some() => self.seed(at),
                     _ => None,
                 }
@@ -407,7 +415,7 @@ impl World {
         }
     }
 
-    /// Runs without faults until nothing changes, and checks the final state.
+    /// Runs the model without faults until nothing changes any more, and checks the final state.
     pub fn settle(mut self) -> Result<Ending, String> {
         self.run_without_faults();
         self.check()?;
@@ -438,9 +446,9 @@ impl World {
             {
                 return Err("the clusters have not converged".to_owned());
             }
-            // Check that every acknowledged write was kept or exported. Skip the check if there
-            // were competing timelines, because only the primary of the timeline that a failover
-            // ends exports its lost writes.
+            // Check that every acknowledged write was either kept or exported as lost. Skip the
+            // check if concurrent failovers created competing timelines, because only the primary
+            // that a failover replaced exports its lost writes.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();
                 all.sort_unstable();

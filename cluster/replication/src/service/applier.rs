@@ -1,5 +1,5 @@
-//! The standby's side: the coordinator takes the state's next step, which is usually to apply the
-//! primary's commits.
+//! The standby's side of replication. The node that coordinates replication performs the next step
+//! of the replication state machine, which is usually to apply the primary's commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +16,23 @@ use crate::store::Record;
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Message, Subscription};
 
-/// The primary sends many heartbeats within this time.
+/// How long a standby waits for the next message from the primary. The primary sends many
+/// heartbeats within this time.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// While nothing is written, the checkpoint is stored this often, so that the primary can trim its
-/// journals.
+/// While the primary commits no writes, a standby stores its checkpoint at this interval, so that
+/// the primary can trim its journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// If a standby still needs commits of an earlier timeline, it waits this long for that timeline's
 /// primary. After that it copies all rows from the current primary.
 const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 
-/// Failures since the last progress.
+/// The standby's failures to follow the primary since it last made progress.
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
-    /// Consecutive `Trimmed` errors. Each attempt begins with another node of the primary.
+    /// The number of consecutive `Trimmed` errors. Each retry starts with a different node of the
+    /// primary.
     trimmed: usize,
 }
 
@@ -81,8 +83,9 @@ impl Replication {
         let Err(error) = self.apply_stream(from, until, round, failures).await else {
             return Ok(());
         };
-        // Keep a recorded divergence: a primary with trimmed journals can no longer detect it, and
-        // a new seed would discard the commits that only this standby has.
+        // If this standby is known to have diverged, keep reporting that. A primary with trimmed
+        // journals can no longer detect the divergence, and seeding again would discard the commits
+        // that only this standby has.
         let error = match error {
             Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
                 Error::Diverged
@@ -113,7 +116,8 @@ impl Replication {
         round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        // The node that applied the marker may have crashed before it took over.
+        // Take over now if the switchover's marker is already applied. The node that applied it may
+        // have crashed before it made this cluster the primary.
         self.take_over_if_marked().await?;
         let source = stored.timeline.primary;
         let subscription =
@@ -172,9 +176,9 @@ impl Replication {
         }
     }
 
-    /// Commits `changes` and moves the checkpoint from `from` to `to`. Returns `false` if the
-    /// checkpoint ends up elsewhere, because it has advanced into the next timeline or another node
-    /// has moved it.
+    /// Commits `changes` and moves the standby's checkpoint from `from` to `to`. Returns `false` if
+    /// the checkpoint is not at `to` afterwards, because it has advanced into the next timeline or
+    /// another node has moved it.
     async fn commit_batch(
         &self,
         changes: &Changes,
@@ -214,7 +218,7 @@ impl Replication {
     }
 }
 
-/// Consecutive batches that become one commit.
+/// Consecutive batches from the primary that the standby applies in one commit.
 struct Pending {
     changes: Changes,
     commits: Vec<protocol::TransactionId>,

@@ -14,15 +14,16 @@ use super::Replication;
 use crate::error::Result;
 use crate::wire::{Header, Request};
 
-/// A client waits at most this long for another cluster.
+/// The longest time that a client's cancel request waits for delivery to other clusters.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A cluster without a summary for this long is skipped.
+/// A cancel request is not forwarded to a cluster that has sent no summary for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Delivers a process id and a cancel key to the right node of this cluster.
 pub type Canceller = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The protocol has no answer to a cancel request, so failures are not reported.
+/// Forwards a cancel request to the other clusters. The PostgreSQL protocol has no reply to a
+/// cancel request, so failures are not reported.
 pub(super) async fn forward(service: &Replication, process_id: i32, key: Vec<u8>) {
     let Some(record) = service.record() else { return };
     let mut clusters: Vec<Uuid> = record.others().collect();

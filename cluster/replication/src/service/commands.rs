@@ -1,8 +1,8 @@
-//! Switchover, failover and the other operator commands. They check, commit a transition and wait
-//! for its effects.
+//! Switchover, failover and the other operator commands. Each command checks its preconditions,
+//! commits a transition of the replication state, and waits for its effects.
 //!
-//! All progress is stored in the record. An interrupted operation therefore completes or is
-//! cancelled without its command, and the command can be repeated.
+//! All progress is stored in the replication record. An interrupted operation therefore completes
+//! or is cancelled without its command, and the command can be repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +30,13 @@ const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.
 const STALL: Duration = Duration::from_secs(2);
-/// With a lower RPO limit, the interval between heartbeats alone would pause commits.
+/// The lowest RPO limit that can be set. With a lower one, the interval between heartbeats alone
+/// would exceed the limit and pause commits.
 const MIN_RPO_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
 
-/// One run of a command.
+/// The context of one execution of an operator command.
 struct Run<'a> {
     service: &'a Replication,
     command: &'a Command,
@@ -229,7 +230,8 @@ impl Run<'_> {
         Ok(finish(Report { write_gap_seconds: Some(gap), ..self.report(Outcome::Done, message) }))
     }
 
-    /// Announces the request sooner than the coordinator would. Never returns.
+    /// Contacts the primary until it has stopped writes, so that it learns of the switchover
+    /// request sooner than through the periodic exchange. Never returns.
     async fn announce_request(&self, primary: Uuid) {
         let is_switching = |summary: Summary| summary.announcement.role == ClusterRole::Switching;
         while !self.service.contact(primary, false).await.is_ok_and(is_switching) {
@@ -239,7 +241,8 @@ impl Run<'_> {
         std::future::pending().await
     }
 
-    /// Tells the primary that the attempt is cancelled, and returns the message for the report.
+    /// Tells the primary that this standby's switchover attempt is cancelled, so that it resumes
+    /// writes. Returns the message for the command's report.
     async fn release(&self, primary: Uuid, record: &Record) -> &'static str {
         if record.state.request_deadline().is_some() {
             return "timed out; another switchover command for this cluster is still running";
@@ -318,7 +321,8 @@ impl Run<'_> {
         })
     }
 
-    /// Changes the directory of a primary, unless this is a dry run or `change` returns `None`.
+    /// Applies `change` to the primary's directory of member clusters, unless this is a dry run or
+    /// `change` returns `None`.
     async fn change_directory(
         &self,
         change: impl Fn(&Record) -> Result<Option<crate::directory::Directory>> + Sync,
@@ -410,8 +414,9 @@ impl Run<'_> {
     }
 }
 
-/// Notes for the report of a failover: a better candidate, a reachable primary, or this cluster's
-/// removal.
+/// Builds the notes that are appended to the report of a failover. They say whether another standby
+/// was a better candidate, whether the old primary is reachable, or whether this cluster was
+/// removed from its global database.
 fn failover_notes(
     record: &Record,
     replies: &[(Uuid, Result<Summary>)],

@@ -1,9 +1,9 @@
-//! Replication in a copied data directory, which runs under another cluster id than the one in its
-//! record.
+//! Replication in a copied data directory. The copy runs under a new cluster id, but its
+//! replication record still names the original cluster.
 //!
-//! Such an *inherited* record stays stored, because `node confirm-move` may still declare the
-//! directory the original. The node hides the other clusters in the record, never changes it, and
-//! neither contacts nor answers those clusters.
+//! Such an *inherited* record stays stored, because `node confirm-move` may still declare this
+//! directory to be the original. The node never changes the record, hides the other clusters listed
+//! in it, and neither contacts nor answers those clusters.
 
 use archive::stream::StreamPosition;
 use topology::ClusterRole;
@@ -18,8 +18,8 @@ pub const COPY_ADVICE: &str = "This data directory is a copy, so it is cut off f
     archive and clients. Stop the node. Then run quorate cluster detach to make it an independent database, or quorate \
     node confirm-move if it replaces the original for good.";
 
-/// The record as seen by a copied data directory that runs under the id `cluster`: it keeps the
-/// original's role, but has no other clusters.
+/// Adapts a replication record that was copied with the data directory to the copy's cluster id
+/// `cluster`. The result keeps the original's role, but lists no other clusters.
 pub(super) fn without_other_clusters(inherited: &Record, cluster: Uuid) -> Record {
     Record { state: inherited.state.of_copy(cluster), directory: Directory::new(cluster) }
 }

@@ -13,7 +13,9 @@ fn writable_epoch(record: Option<&Record>) -> Option<u64> {
         .map_or(Some(1), |record| record.state.is_writable().then(|| record.state.timeline().epoch))
 }
 
-/// Reads the present record at once, so that the task misses no demotion before its first poll.
+/// Returns the task that calls `react` when this cluster stops being the primary. The current
+/// replication record is read before the task starts, so that a demotion before its first poll is
+/// not missed.
 pub(super) fn watch_for_demotions<F>(
     mut records: watch::Receiver<Option<Arc<Record>>>,
     react: F,

@@ -28,7 +28,8 @@ use crate::wire::{self, Description, Exchanged, Header, Request};
 /// A cluster is contacted directly if its last summary is older than this.
 const SILENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Every n-th exchange also asks for the summaries of the other clusters.
+/// One in this many periodic exchanges with a cluster also asks for the summaries that it has of
+/// the other clusters.
 const RELAY_EVERY: u32 = 3;
 
 pub(super) struct PeerService(pub Arc<Replication>);
@@ -72,14 +73,16 @@ pub fn receive(
     peer: &Summary,
     check: Option<ForkCheck>,
 ) -> Result<Option<Record>> {
-    // Reject a removed cluster, unless it is this cluster's primary. That happens if the removed
-    // standby was promoted and this cluster followed it before learning of the removal.
+    // Reject a message from a cluster that was removed from the global database, unless the sender
+    // is this cluster's primary. A removed standby can be the primary if it was promoted and this
+    // cluster followed it before learning of the removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // Add the peer to the directory before handling its switchover request, which stops writes. A
-    // peer with a later timeline need not be in the directory: it is always followed.
+    // Add the peer to the directory of member clusters before handling its switchover request,
+    // which stops writes. A peer with a later timeline need not be in the directory, because this
+    // cluster follows it in any case.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -91,8 +94,9 @@ pub fn receive(
     Ok(record.state.receive(&peer.announcement, check).map(|state| record.with_state(state)))
 }
 
-/// Whether a peer still acts as the primary of an earlier timeline. Even a removed peer must then
-/// be sent the present timeline, or it would go on accepting writes.
+/// Whether another cluster still acts as the primary of an earlier timeline. Such a cluster must be
+/// told about the current timeline even if it was removed from the global database, or it would go
+/// on accepting writes.
 pub fn is_replaced_primary(record: &Record, peer: &Announcement) -> bool {
     let earlier = record.state.history().iter().rev().skip(1);
     matches!(peer.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -107,15 +111,16 @@ impl Replication {
                 "node {node} serves no SQL; use the address of one that does"
             )));
         }
-        // A copy must not store a record under its temporary cluster id: after `node confirm-move`,
-        // the id would not match.
+        // Refuse in a copied data directory. It must not store a replication record under its
+        // temporary cluster id, because that id would no longer match after `node confirm-move`.
         if self.config.is_copy || self.has_inherited_record() {
             return Err(Error::refused(super::COPY_ADVICE));
         }
         if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {
             return Err(Error::Unavailable(format!("node {node} is starting or has no quorum")));
         }
-        // A new cluster has no catalog before its first node serves.
+        // Refuse requests until this node is ready, because a new cluster has no catalog before its
+        // first node serves SQL.
         if !self.is_global() && !self.is_ready.get().is_some_and(|is_ready| is_ready()) {
             return Err(Error::Unavailable(format!("node {node} is not ready")));
         }
@@ -189,7 +194,8 @@ impl Replication {
         Record { state, directory: Directory::new(self.global_id()) }
     }
 
-    /// Stores the record of a cluster that has none.
+    /// Makes this cluster the first primary of a global database by storing its first replication
+    /// record. Does nothing if the cluster already has a record.
     pub(super) async fn become_global(&self) -> Result<()> {
         if !self.is_global() {
             wire::check_versions(self.active_version(), ClusterVersion::LATEST)?;
@@ -248,8 +254,8 @@ impl Replication {
         let before = current()?;
         let fork = before.state.switchover_fork(&peer.announcement);
         let is_transition = receive(&before, &peer, None)?.is_some() || fork.is_some();
-        // Store the summary first, so that a task that sees the transition also finds the sender's
-        // addresses.
+        // Store the sender's summary before changing the replication state, so that a task that
+        // sees the new state also finds the sender's addresses.
         {
             let mut memory = self.memory.lock();
             memory.peers.note(peer.clone(), self.uptime());
@@ -261,8 +267,9 @@ impl Replication {
                 None => None,
             };
             self.update(Changes::NONE, |record, _| {
-                // `check` applies only to the fork found in the cached record. If the current
-                // record gives another fork, ignore `check`; the next exchange checks that fork.
+                // `check` is the result for the fork that was found with the cached replication
+                // record. If the current record yields another fork, ignore `check`; the next
+                // exchange checks that fork.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })
@@ -271,7 +278,8 @@ impl Replication {
         current()
     }
 
-    /// The node addresses of a cluster's SQL nodes; for the nil id, those of `--standby-of`.
+    /// The node-to-node addresses of a cluster's SQL nodes. For the nil id, the addresses given
+    /// with `--standby-of`.
     pub(super) fn addresses(&self, cluster: Uuid) -> Vec<String> {
         let Some(record) = self.record().filter(|_| !cluster.is_nil()) else {
             return self.config.upstream.clone();
@@ -351,7 +359,8 @@ impl Replication {
         record.others().filter(is_due).chain(upstream).collect()
     }
 
-    /// The coordinator's periodic work.
+    /// Runs the periodic work of the node that coordinates replication: contacting other clusters
+    /// and maintaining the replication record.
     pub(super) async fn coordinate(self: Arc<Self>) {
         for round in (0..RELAY_EVERY).cycle() {
             if let Some(record) = self.record().filter(|_| self.is_coordinator()) {
@@ -371,7 +380,7 @@ impl Replication {
         let Ok(_turn) = link.periodic.try_lock() else { return };
         if let Err(error) = self.contact(cluster, wants_others).await {
             // Record the error only while this standby has never reached its primary. After that,
-            // the applier reports replication errors.
+            // the task that applies the primary's commits reports replication errors.
             if self.record().is_some_and(|record| record.state.timeline() == TimelineId::default())
             {
                 self.set_error(Some(error));
@@ -380,8 +389,8 @@ impl Replication {
         }
     }
 
-    /// Cancels a switchover request whose deadline has passed, and keeps a primary's own addresses
-    /// in the directory.
+    /// Cancels a switchover request whose deadline has passed. On a primary, also keeps its own
+    /// addresses current in the directory of member clusters.
     async fn maintain(&self, record: &Record) -> Result<()> {
         if record.state.expire(self.now()).is_some() {
             self.transition(|state, _| state.expire(self.now())).await?;

@@ -16,8 +16,8 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Renders the commits after a fork as JSON and SQL. It receives all of them twice, in commit
-/// order.
+/// Renders the commits that a former primary lost in a failover (those after the fork) as JSON and
+/// SQL. It is given all of them in two passes, each in commit order.
 pub trait LostCommits {
     /// Called for each commit in the first pass, before any output is written.
     fn survey(&mut self, commit: &DecidedTransaction) -> std::result::Result<(), String>;
@@ -25,8 +25,8 @@ pub trait LostCommits {
     /// The first lines of the SQL script.
     fn script_header(&self) -> &str;
 
-    /// The second pass. Writes a commit's JSON lines and statements, and returns `false` for an
-    /// internal commit, which is not counted.
+    /// The second pass over the lost commits: writes one commit as JSON lines and as SQL
+    /// statements. Returns `false` for an internal commit, which is not counted as lost.
     fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -35,7 +35,8 @@ pub trait LostCommits {
     ) -> std::result::Result<bool, String>;
 }
 
-/// Starts an export from the time of the fork, with a folder for temporary files.
+/// A function that starts an export of lost commits. Its arguments are the timestamp of the fork
+/// and a folder for temporary files.
 pub type Describer = Arc<
     dyn Fn(Timestamp, &Path) -> std::result::Result<Box<dyn LostCommits>, String> + Send + Sync,
 >;
@@ -46,7 +47,8 @@ struct Written {
     has_writes: bool,
 }
 
-/// Exports the commits after `since`, and records that in the state.
+/// Writes the commits after `since`, which were lost in a failover, to export files. Then records
+/// in the replication state that the export is done.
 pub(super) async fn run(service: &Replication, epoch: u64, since: StreamPosition) -> Result<()> {
     let describer = service
         .describer
@@ -95,7 +97,7 @@ fn for_each_lost(
     Ok(())
 }
 
-/// Writes the JSON lines to `path`, and the script beside it.
+/// Writes the lost commits as JSON lines to `path`, and as an SQL script next to that file.
 fn write_files(
     source: &Source,
     since: StreamPosition,

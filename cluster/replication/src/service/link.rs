@@ -12,16 +12,17 @@ use crate::error::{Error, Result};
 use crate::wire::{self, Description, Inbox, Request, Subscription};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The next address is tried too if a node has not answered after this time.
+/// If a node has not answered after this time, the next address is tried in parallel.
 const STAGGER: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Link {
     connection: Mutex<Option<RemoteLink>>,
-    /// The index of the address to try first. It rises with each failure, to move past a node that
-    /// answers but cannot serve.
+    /// The index of the address to try first. It is incremented after each failure, so that a node
+    /// that answers but cannot serve requests is not always tried first.
     first: AtomicUsize,
-    /// Held by the coordinator's periodic exchange.
+    /// Locked during the periodic exchange with this cluster, so that only one such exchange runs
+    /// at a time.
     pub periodic: tokio::sync::Mutex<()>,
 }
 
@@ -76,7 +77,8 @@ impl Link {
     }
 }
 
-/// Opens a stream on a connection of its own, trying the address at `first` first.
+/// Opens a stream from another cluster on a dedicated connection. The addresses are tried starting
+/// at index `first`.
 pub(super) async fn subscribe(
     config: &TransportConfig,
     addresses: &[String],

@@ -1,9 +1,10 @@
-//! How a standby learns that it was removed, and what it then stores.
+//! How a standby learns that it was removed from the global database, and what it then stores.
 //!
 //! The primary notifies the standby, and every cluster that knows of the removal refuses the
-//! standby's requests. The standby then lists itself as removed in its own directory. From there on
-//! it contacts no other cluster, and a failover gives it a new global id. If it was promoted before
-//! it learned of the removal, it takes the new global id once every other cluster has refused it.
+//! standby's requests. The standby then marks itself as removed in its own directory of member
+//! clusters. From then on it contacts no other cluster, and a failover gives it a new global id. If
+//! it was promoted before it learned of the removal, it takes the new global id once every other
+//! cluster has refused it.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,10 @@ use crate::state::Step;
 use crate::store::Record;
 use crate::wire::{Header, Request};
 
-/// The record to store when `informant` reports this cluster's removal. The nil id stands for
-/// `--standby-of`. `informants` are all clusters that have reported it.
+/// Returns the replication record to store when the cluster `informant` reports that this cluster
+/// was removed from the global database; `None` if nothing changes. A nil `informant` is the
+/// cluster at the `--standby-of` address. `informants` are all clusters that have reported the
+/// removal.
 pub fn after_removal(
     record: &Record,
     informant: Uuid,
@@ -31,10 +34,10 @@ pub fn after_removal(
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // Take a new global id only if all other clusters have reported this cluster's removal. A
-        // cluster that has not may already follow this one, and will then fence the old primary. If
-        // this cluster failed over during its own switchover, it is the old primary itself and
-        // needs no report from it.
+        // This cluster was promoted before it learned of its removal. Take a new global id only if
+        // all other clusters have reported the removal: a cluster that has not may already follow
+        // this one, and will then fence the old primary. If this cluster failed over during its own
+        // switchover, it is itself the old primary, so no report from the old primary is needed.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())
@@ -42,7 +45,8 @@ pub fn after_removal(
         let own = Directory::new(new_global_id).for_new_primary(timeline);
         return was_removed_first.then(|| record.with_directory(own));
     }
-    // Ignore a former primary, which may not know that it was replaced.
+    // Ignore a removal that a former primary reports, because that cluster may not know that it was
+    // replaced.
     let may_be_replaced = informant != timeline.primary
         && state.history().iter().any(|one| one.id.primary == informant || informant.is_nil());
     (!may_be_replaced && !record.is_removed() && !is_mutated(Mutation::ForgetRemoval))
@@ -70,7 +74,7 @@ pub(super) async fn store(service: &Replication, informant: Uuid) -> Result<()> 
     Ok(())
 }
 
-/// Answers the primary's [`announce`].
+/// Handles the primary's notice ([`announce`]) that it has removed this standby.
 pub(super) async fn answer(service: &Replication, header: &Header) -> Result<()> {
     service.check_header(header)?;
     if header.to.is_none() {
@@ -125,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_is_stored_once_and_ignored_from_a_replaced_primary() {
+    fn standby_stores_its_removal_once_and_ignores_one_reported_by_a_former_primary() {
         let record = standby(Uuid::from_u128(2));
         for informant in [PRIMARY, OTHER] {
             let removed = removed_by(&record, informant).expect("it is stored");

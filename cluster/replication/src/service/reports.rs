@@ -1,5 +1,6 @@
-//! Reports between the nodes of one cluster. They elect the coordinator, and spread readiness and
-//! the summaries of other clusters.
+//! Status reports between the nodes of one cluster. The nodes use them to elect the one node that
+//! coordinates replication, and to learn each other's readiness and the latest summaries of other
+//! clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire;
 
-/// A node reports at least this often.
+/// A node sends its replication report to the other nodes at least this often.
 const IDLE_INTERVAL: Duration = Duration::from_millis(900);
-/// A node without a report for this long counts as down, and another node coordinates.
+/// A node that has sent no report for this long counts as down. If it was coordinating replication,
+/// another node takes over.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -32,19 +34,21 @@ struct Presence {
     is_ready: bool,
     can_coordinate: bool,
     reader_addr: Option<String>,
-    /// The timeline and role in the node's cached record.
+    /// The timeline and role in the reporting node's cached copy of the replication record.
     seen: Option<(TimelineId, ClusterRole)>,
 }
 
-/// Sent as JSON, so that fields can be added. Binaries without the service ignore it.
+/// A node's replication report to the other nodes of its cluster. It is sent as JSON, so that
+/// fields can be added. Older binaries that lack this RPC service ignore it.
 #[derive(Serialize, Deserialize)]
 struct Report {
     presence: Presence,
     changed_at: Timestamp,
     peers: Vec<Relayed>,
-    /// The applier's progress and error. Only the coordinator sends them.
+    /// How far the standby has applied the primary's commits, and its current error. Only the node
+    /// that coordinates replication sends them.
     applier: Option<(Option<Progress>, Option<Error>)>,
-    /// Sent only to a witness, which does not store the record.
+    /// The replication record. It is sent only to a witness, which does not store it.
     record: Option<Record>,
 }
 
@@ -87,7 +91,8 @@ impl Replication {
         }
     }
 
-    /// The coordinator is the node with the lowest id that serves SQL, is active and has a quorum.
+    /// Whether this node coordinates replication. That is the node with the lowest id among those
+    /// that serve SQL, are active and have a quorum.
     pub(super) fn is_coordinator(&self) -> bool {
         if !self.presence().can_coordinate {
             return false;
@@ -139,7 +144,7 @@ impl Replication {
             let known = u32::try_from(node).ok().and_then(|node| member.membership().get(node));
             let is_witness = known.is_some_and(|known| known.role == Role::Witness);
             let body = if is_witness { wire::to_json(&report) } else { body.clone() };
-            // The next report replaces a lost one.
+            // A failed send is ignored, because the next report replaces a lost one.
             let _ = member.network().notify(
                 Route { node, class: Class::Control, service: ServiceId::ReplicationReport },
                 body,
@@ -166,8 +171,8 @@ impl Replication {
                 self.publish(record);
             }
         } else if may_be_behind {
-            // Wait for the reported change before reading the record, because the watermark
-            // advances only when a reader waits for it.
+            // Wait for the reported change before reading the replication record again. Without a
+            // waiting reader, the local watermark might not advance to that change.
             let service = self.clone();
             runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())

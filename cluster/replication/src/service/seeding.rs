@@ -30,7 +30,8 @@ use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Range, Subscription};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the other nodes get to stop serving SQL before the first row changes.
+/// How long seeding waits for the standby's other nodes to stop serving SQL before it changes the
+/// first row.
 const SQL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Rows = Vec<(Bytes, Bytes)>;
@@ -108,8 +109,8 @@ impl Replication {
         sender: &mut StreamSender,
         inbox: &mut Inbox,
     ) -> Result<()> {
-        // Make an empty commit and put its id into the snapshot's position. The id later shows
-        // whether the standby is on this cluster's history.
+        // Make an empty commit, and store its transaction id in the stream position that is sent
+        // with the rows. The id later shows whether the standby is on this cluster's history.
         let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
@@ -144,7 +145,8 @@ impl Replication {
         }
     }
 
-    /// The standby's side of seeding. Its rows stay as they are until the primary has answered.
+    /// Runs the standby's side of seeding. The standby's existing rows are not changed until the
+    /// primary has answered.
     pub(super) async fn seed(&self, seen: &Record, round: usize) -> Result<()> {
         let (primary, reason) = (seen.state.timeline().primary, seen.state.next_step());
         self.contact(primary, false).await?;
@@ -174,8 +176,8 @@ impl Replication {
         Ok(pages.next(0).await?.is_none_or(|(_, rows)| rows.is_empty()))
     }
 
-    /// Starts a seeding run and returns its number. Fails if the state's next step is no longer
-    /// `reason`.
+    /// Records that seeding begins, and returns the number that identifies this seeding. Fails if
+    /// the replication state's next step is no longer `reason`.
     async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
             let record = record.filter(|record| record.state.next_step() == *reason);
@@ -225,7 +227,8 @@ impl Replication {
                 Message::End => return self.write_seed(run, &mut changes).await,
                 _ => return Err(wire::unexpected()),
             };
-            // The range lies within one of this cluster's pages, so its rows fit in memory.
+            // The primary sends ranges that lie within one of the pages for which this standby sent
+            // a digest, so the local rows of the range fit in memory.
             let own = self.pages(range, tau).next(usize::MAX).await?;
             let mut own: BTreeMap<Bytes, Bytes> =
                 own.into_iter().flat_map(|(_, rows)| rows).collect();

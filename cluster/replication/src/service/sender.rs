@@ -58,8 +58,8 @@ impl Replication {
         }
     }
 
-    /// Fails unless this cluster's journals continue the history that ends at a fork, or at the
-    /// start of a timeline.
+    /// Fails unless `position`, which is a fork or the start of a timeline, is on the history in
+    /// this cluster's journals.
     pub(super) async fn check_continues(&self, position: &StreamPosition) -> Result<()> {
         let record = self.record();
         let timelines = record.iter().flat_map(|record| record.state.history());
@@ -69,7 +69,8 @@ impl Replication {
         self.check_on_history(position, last_write).await
     }
 
-    /// Looks for the fork of a switchover in this cluster's journals.
+    /// Checks whether `fork`, the point at which a standby took over in a switchover, is on the
+    /// history in this cluster's journals.
     pub(super) async fn check_fork(&self, fork: &Checkpoint) -> Result<ForkCheck> {
         match self.check_on_history(&fork.position, fork.last_write).await {
             Ok(()) => Ok(ForkCheck::OnHistory),
@@ -84,9 +85,9 @@ impl Replication {
         }
     }
 
-    /// Fails unless `position` is on this cluster's journal history. `last_write` comes from the
-    /// checkpoint that contains `position`, so it is at or after the snapshot that the standby was
-    /// seeded from.
+    /// Fails unless `position` is on the history in this cluster's journals. `last_write` is the
+    /// timestamp of the last write in the checkpoint that contains `position`. It is at or after
+    /// the snapshot that the standby was seeded from.
     async fn check_on_history(
         &self,
         position: &StreamPosition,
@@ -104,9 +105,9 @@ impl Replication {
         self.store.present().await?;
         let mut verdict = judge().await?;
         if verdict == Verdict::Behind {
-            // Make an empty commit to distinguish a lagging node from a rolled-back cluster. If
-            // `position` is on this cluster's history, the new commit comes after it, both by
-            // timestamp and in its journal.
+            // Make an empty commit to tell whether this node only lags or the whole cluster was
+            // rolled back. If `position` is on this cluster's history, the new commit comes after
+            // it, both by timestamp and in its journal.
             let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
             verdict = match touched.commit {
                 Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,
@@ -177,7 +178,8 @@ impl Replication {
                 let is_busy = Instant::now() < busy_until;
                 let pause = tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
                 let mut record = self.record.subscribe();
-                // A change of the record ends the pause, so that a marker is sent at once.
+                // End the pause early if the replication record changes, so that a switchover's
+                // marker is sent at once.
                 tokio::select! {
                     () = pause => {}
                     _ = record.changed() => {}

@@ -7,11 +7,13 @@ use protocol::transaction::Write;
 use crate::batch::{Change, Changes};
 use crate::error::{Error, Result};
 
-/// Returns the writes that advance every sequence by a number of values, as of a timestamp.
+/// A function that returns the writes that advance every sequence by the given number of values,
+/// starting from its state at the given timestamp.
 pub type SequenceSkipper =
     Box<dyn Fn(Timestamp, u32) -> std::result::Result<Vec<Write>, String> + Send + Sync>;
 
-/// The changes that advance every sequence by `count` values. A starting node has no `skipper`.
+/// Returns the changes that advance every sequence by `count` values. `skipper` computes them; it
+/// is `None` while the node is starting.
 pub(super) fn skips(
     skipper: Option<&SequenceSkipper>,
     tau: Timestamp,

@@ -29,9 +29,10 @@ pub struct Status {
     pub lag_seconds: Option<f64>,
     pub rpo_limit_seconds: Option<f64>,
     pub commits_paused: bool,
-    /// The data directory is a copy that was neither detached nor declared to be moved.
+    /// Whether the data directory is a copy of another cluster's, and the operator has neither made
+    /// it independent nor confirmed that the original was moved.
     pub is_copy: bool,
-    /// Why the primary is not being followed.
+    /// The error that keeps this standby from following the primary, if any.
     pub error: Option<String>,
     /// The number of transactions that this cluster lost in its last failover. Their file is on
     /// `lost_transactions_node`.
@@ -51,7 +52,7 @@ pub struct StandbyStatus {
 }
 
 impl Status {
-    /// Sentences for the status document's messages.
+    /// Warnings about replication, as sentences for the `messages` of the status document.
     pub fn warnings(&self) -> Vec<String> {
         let silent = self.standbys.iter().filter(|standby| !standby.connected);
         let paused = "Commits are paused: all standbys lag by more than the RPO limit.";
@@ -139,8 +140,9 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // Show a removal only once it is stored. An operator who sees it and then fails over
-            // can rely on the cluster getting a new global id.
+            // Do not show `Error::Removed` from memory: a removal is shown only once it is stored.
+            // An operator who sees it and then fails over can thus rely on the cluster getting a
+            // new global id.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());

@@ -14,22 +14,24 @@ use super::NodeRouter;
 use crate::message::{Owner, Request, Response};
 use crate::table::RowLocks;
 
-/// A release follows at most this many transfers. Shards can move in opposite directions, so it
-/// could otherwise loop.
+/// The maximum number of times that a release request is forwarded to a node that has taken over
+/// the locks. Two nodes can hand shards to each other, so without a limit the request could loop.
 const MAXIMUM_HOPS: u8 = 4;
 
-/// A transfer under way. Drop it when another node leads the shard or the transfer has failed.
+/// A move of one shard's row locks to its next leader, while the leader transfer is in progress.
+/// Drop this value when another node leads the shard or the transfer has failed.
 pub struct Departing {
     router: Arc<NodeRouter>,
     shard: ShardId,
     to: u32,
-    /// The owners whose locks were copied to the next leader, each with its highest sequence
-    /// number.
+    /// The sessions whose locks were copied to the next leader, each with the highest sequence
+    /// number of its lock requests.
     owners: BTreeMap<Owner, u64>,
 }
 
 impl Departing {
-    /// The copied locks that belong to the sessions with these process ids.
+    /// Returns the locks of the sessions with these process ids, among those that were copied to
+    /// the next leader.
     pub fn locks_of(&self, process_ids: Range<i32>) -> CopiedLocks {
         let mut owners = self.owners.clone();
         owners.retain(|owner, _| process_ids.contains(&owner.process_id));
@@ -37,7 +39,8 @@ impl Departing {
     }
 }
 
-/// Some sessions' locks and queued requests that a transfer copied to the successor.
+/// The locks and queued requests of some sessions, which a leader transfer has copied to the
+/// shard's next leader.
 pub struct CopiedLocks {
     router: Arc<NodeRouter>,
     to: u32,
@@ -45,8 +48,8 @@ pub struct CopiedLocks {
 }
 
 impl CopiedLocks {
-    /// Releases the locks at the successor, as if their leases expired at `now`. Later requests of
-    /// the same sessions are not affected.
+    /// Releases the copied locks at the shard's next leader, as if their leases had expired at
+    /// `now`. Locks that the same sessions request later are not affected.
     pub async fn release(self, now: Timestamp) {
         let mut calls = Vec::new();
         for (owner, last) in self.owners {
@@ -108,7 +111,8 @@ impl NodeRouter {
             Request::Forwarded { owner, sequences, horizon, hops } => {
                 self.release(owner, sequences, horizon, hops).await;
             }
-            // A late copy must not replace the locks that were granted since the election.
+            // Ignore an import that arrives after this node became the leader. It must not replace
+            // the locks granted since the election.
             Request::Import { shard, .. } if self.leads(shard) => {}
             Request::Import { shard, rows } => {
                 self.server.import(self.network.shards(), shard, rows);

@@ -51,7 +51,7 @@ impl runtime::Clock for FixedClock {
     }
 }
 
-/// Node 0 leads, and the sessions are on node 2.
+/// A test cluster in which node 0 leads the shard, and the sessions run on node 2.
 struct Cluster {
     network: Arc<SharedNetwork>,
     routers: Vec<Arc<NodeRouter>>,
@@ -106,7 +106,7 @@ async fn commit(session: &Arc<Handle>, horizon: u64) {
 }
 
 #[tokio::test]
-async fn transfer_moves_holders_queues_and_horizons() {
+async fn leader_transfer_moves_row_lock_holders_queues_and_commit_timestamps() {
     let cluster = Cluster::start();
     let [earlier, holder, first, second] = [1, 2, 4, 3].map(|id| cluster.session(id));
     ask(&earlier, "z", Wait::No).await;
@@ -129,7 +129,7 @@ async fn transfer_moves_holders_queues_and_horizons() {
 }
 
 #[tokio::test]
-async fn transfer_forwards_releases_and_delays_requests() {
+async fn leader_transfer_forwards_lock_releases_and_delays_lock_requests() {
     let cluster = Cluster::start();
     let [holder, next] = [1, 2].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -143,7 +143,7 @@ async fn transfer_forwards_releases_and_delays_requests() {
 }
 
 #[tokio::test]
-async fn failed_transfer_keeps_locks_and_reelection_reopens_the_shard() {
+async fn failed_leader_transfer_keeps_locks_and_reelected_leader_grants_again() {
     let cluster = Cluster::start();
     let [holder, other] = [1, 2].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -155,7 +155,7 @@ async fn failed_transfer_keeps_locks_and_reelection_reopens_the_shard() {
 }
 
 #[tokio::test]
-async fn releasing_copied_locks_affects_only_the_chosen_sessions() {
+async fn releasing_locks_copied_to_next_leader_affects_only_the_chosen_sessions() {
     let cluster = Cluster::start();
     let [holder, waiter, other, next] = [1, 2, 3, 4].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -176,7 +176,7 @@ async fn releasing_copied_locks_affects_only_the_chosen_sessions() {
 }
 
 #[test]
-fn oversized_export_omits_the_largest_holders() {
+fn oversized_lock_handover_omits_sessions_with_the_most_locks() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
     old.acquire(&request(owner(1), "abcdefgh", Wait::No));
     old.acquire(&request(owner(2), "xy", Wait::No));

@@ -39,7 +39,7 @@ impl Horizons {
         if mode.is_weak() { bucket.strong } else { bucket.any }
     }
 
-    /// An upper bound on the commit timestamps of the earlier holders of all keys.
+    /// An upper bound on the commit timestamp of every transaction that has held a lock on any key.
     pub fn latest(&self) -> Timestamp {
         self.0.iter().map(|bucket| bucket.any).max().unwrap_or_default()
     }

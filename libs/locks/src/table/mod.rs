@@ -23,7 +23,7 @@ use crate::lock::Claimant;
 use crate::message::{Acquire, Entry, Grant, Owner, Status, Wait, Waiting};
 use crate::mode::Mode;
 
-/// By default, an owner that is not renewed for this many ticks loses its locks.
+/// By default, a session loses its locks if its lease is not renewed for this many ticks.
 pub const LEASE_TICKS: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,10 +89,10 @@ struct RequestedKey {
     key: Bytes,
 }
 
-/// The locks that one owner's lease covers.
+/// The locks that one session holds or waits for. They share one lease.
 #[derive(Clone, Debug, Default)]
 struct OwnerLocks {
-    /// In ascending order of sequence numbers.
+    /// The keys that the owner holds, in ascending order of their requests' sequence numbers.
     held: Vec<RequestedKey>,
     waiting: Option<RequestedKey>,
 }
@@ -107,7 +107,7 @@ impl OwnerLocks {
 #[derive(Clone, Debug)]
 pub struct LockTable {
     locks: HashMap<Bytes, Lock>,
-    /// Lease expiry times are values of `ticks`.
+    /// Each session's lease. Its expiry time is a value of the counter `ticks`.
     leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
     /// Owners whose wait has ended.
@@ -118,7 +118,7 @@ pub struct LockTable {
     maximum_bytes: usize,
 }
 
-/// The memory of one granted lock.
+/// The estimated memory of one granted lock on `key`, in bytes.
 fn cost(key: &[u8]) -> usize {
     key.len() + 192
 }
@@ -181,7 +181,8 @@ impl LockTable {
             if claim.mode == Mode::Probe {
                 return Status::Granted;
             }
-            // Table locks are few, and a full table must not stop DDL from waiting.
+            // Table locks are exempt from the memory limit. They are few, and DDL must still be
+            // able to lock a table when the lock table is full.
             if self.held_bytes >= self.maximum_bytes && !claim.mode.is_for_table() {
                 return Status::Full;
             }
@@ -200,7 +201,7 @@ impl LockTable {
     }
 
     fn hold(&mut self, claim: Claim, key: &Bytes) {
-        // The key may be part of a much larger buffer.
+        // Copy the key, because it may be a slice of a much larger buffer that it would keep alive.
         let key = Bytes::copy_from_slice(key);
         let lease = self.leases.get_or_insert(claim.owner);
         let was_waiting = lease
@@ -213,7 +214,8 @@ impl LockTable {
         if was_waiting.is_some() {
             self.leave_queue(claim.owner, &key);
         } else if lock.waiter(claim.owner).is_some() {
-            // As a holder, the owner no longer queues behind other waiters.
+            // The owner is also queued for this key in another mode. Now that it is a holder, it
+            // need not wait behind other waiters, so that request may be granted.
             self.grant_waiters(key);
         }
     }
@@ -232,8 +234,8 @@ impl LockTable {
             Some(known) => *known = waiter,
             None => return lock.queue.push(waiter),
         }
-        // The owner's request replaced its earlier one. If the new mode is weaker, the waiters
-        // behind it may no longer be blocked.
+        // The new request has replaced the owner's earlier one in the queue. If its mode is weaker,
+        // the waiters behind it may no longer be blocked.
         self.grant_waiters(key.clone());
     }
 

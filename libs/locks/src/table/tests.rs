@@ -21,7 +21,7 @@ fn ask(table: &mut LockTable, process_id: i32, mode: Mode, keys: &str, wait: Wai
 }
 
 #[test]
-fn release_grants_the_first_waiter_with_the_commit_timestamp() {
+fn released_lock_goes_to_first_waiter_with_the_holders_commit_timestamp() {
     let mut table = LockTable::new(1 << 20);
     assert_eq!(ask(&mut table, 1, Mode::Update, "b", Wait::No), Status::Granted);
     let batch = request(2, 1, Mode::Update, "abc", Wait::Queue);
@@ -36,7 +36,7 @@ fn release_grants_the_first_waiter_with_the_commit_timestamp() {
 }
 
 #[test]
-fn release_ends_only_its_own_sequence_numbers() {
+fn lock_release_frees_only_requests_in_its_sequence_range() {
     let mut table = LockTable::new(1 << 20);
     for (sequence, mode) in [(1, Mode::KeyShare), (2, Mode::Update), (3, Mode::NoKeyUpdate)] {
         table.acquire(&request(1, sequence, mode, "a", Wait::No));
@@ -47,7 +47,7 @@ fn release_ends_only_its_own_sequence_numbers() {
 }
 
 #[test]
-fn table_locks_queue_in_order_except_for_holders_and_overtakers() {
+fn table_lock_requests_queue_in_order_unless_from_a_holder_or_moved_ahead() {
     let mut table = LockTable::new(0);
     ask(&mut table, 1, Mode::AccessShare, "t", Wait::Queue);
     ask(&mut table, 2, Mode::AccessExclusive, "t", Wait::Queue);
@@ -60,7 +60,7 @@ fn table_locks_queue_in_order_except_for_holders_and_overtakers() {
 }
 
 #[test]
-fn optional_wait_never_closes_a_cycle() {
+fn optional_lock_wait_never_creates_a_deadlock() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::Update, "a", Wait::No);
     ask(&mut table, 2, Mode::Update, "b", Wait::No);
@@ -69,7 +69,7 @@ fn optional_wait_never_closes_a_cycle() {
 }
 
 #[test]
-fn configured_lease_replaces_the_default() {
+fn lock_expires_after_the_configured_lease_duration() {
     for ticks in [LEASE_TICKS - 2, LEASE_TICKS + 2] {
         let mut table = LockTable::new(1 << 20).with_lease_ticks(ticks);
         ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);
@@ -91,9 +91,9 @@ fn lease_expires_unless_renewed() {
     assert!(table.locks.is_empty() && table.leases.is_empty());
 }
 
-/// Requests are repeated and reordered at random.
+/// Sends random lock requests, and repeats and reorders them at random.
 #[test]
-fn random_requests_keep_holders_compatible_and_leak_nothing() {
+fn random_lock_requests_keep_holders_compatible_and_leak_nothing() {
     const MODES: [[Mode; 4]; 2] = [
         [Mode::Probe, Mode::KeyShare, Mode::Share, Mode::KeyWrite],
         [Mode::AccessShare, Mode::RowExclusive, Mode::TableShare, Mode::AccessExclusive],

@@ -9,17 +9,19 @@ use serde::{Deserialize, Serialize};
 use super::{Claim, Lock, LockTable, RequestedKey, cost};
 use crate::message::Owner;
 
-/// The holders and queues of some keys. Sent between nodes from cluster version 3 on.
+/// The holders and wait queues of a set of row locks, as they are sent to a shard's next leader.
+/// Requires cluster version 3.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RowLocks {
-    /// In key order.
+    /// The locks, in key order.
     keys: Vec<(Bytes, Lock)>,
     /// An upper bound on the commit timestamps of all earlier holders of these locks.
     horizon: Timestamp,
 }
 
 impl RowLocks {
-    /// Each owner with its highest sequence number.
+    /// Each session that holds or waits for one of the locks, with the highest sequence number of
+    /// its requests.
     pub fn owners(&self) -> BTreeMap<Owner, u64> {
         let mut owners = BTreeMap::new();
         for (_, Lock { holders, queue }) in &self.keys {
@@ -37,8 +39,8 @@ fn is_for_row(claim: &Claim) -> bool {
 }
 
 impl LockTable {
-    /// The row locks on the keys that `belongs` accepts. If they take more than `maximum_bytes`,
-    /// the owners that hold the most are left out.
+    /// Returns a copy of the row locks on all keys for which `belongs` is true. If the copy would
+    /// exceed `maximum_bytes`, the sessions that hold the most locks are left out.
     pub fn export(&self, belongs: impl Fn(&[u8]) -> bool, maximum_bytes: usize) -> RowLocks {
         let mut locks: Vec<(&Bytes, &Lock)> =
             self.locks.iter().filter(|(key, _)| belongs(key)).collect();
@@ -72,7 +74,7 @@ impl LockTable {
         RowLocks { keys: keys.collect(), horizon: self.horizons.latest() }
     }
 
-    /// Drops the row locks on the keys that `belongs` accepts, and wakes their waiters.
+    /// Drops the row locks on all keys for which `belongs` is true, and wakes their waiters.
     pub fn remove_rows(&mut self, belongs: impl Fn(&[u8]) -> bool) {
         let mut owners = BTreeSet::new();
         self.locks.retain(|key, lock| {
@@ -102,7 +104,8 @@ impl LockTable {
         }
     }
 
-    /// Replaces the row locks on the keys that `belongs` accepts. The owners' leases start anew.
+    /// Replaces this table's row locks with `rows`, for all keys for which `belongs` is true. The
+    /// leases of the imported locks' owners start anew.
     pub fn import(&mut self, belongs: impl Fn(&[u8]) -> bool, rows: RowLocks) {
         self.remove_rows(belongs);
         self.horizons.raise_all(rows.horizon);
@@ -128,8 +131,8 @@ impl LockTable {
             if lease.waiting.is_none() {
                 lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);
-                // The export may have omitted the holder because of its size limit, so the lock may
-                // be free.
+                // The copied locks may omit this key's holder because of the size limit, so the
+                // lock may be free now.
                 self.grant_waiters(key);
             }
         }

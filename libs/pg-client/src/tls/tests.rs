@@ -54,7 +54,7 @@ async fn accepts(
 }
 
 #[tokio::test]
-async fn verification_levels_check_chain_and_host_name() {
+async fn tls_verification_levels_check_chain_and_host_name() {
     let (known, other) = (authority(), authority());
     let server = server(&known);
     let (known, other) = (Some(known.pem.as_str()), Some(other.pem.as_str()));

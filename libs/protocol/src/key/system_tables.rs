@@ -44,7 +44,8 @@ system_tables! {
     DEFINITION_EVENT_TABLE = 12;
     /// The event log of the cluster's own nodes and journals. Since cluster version 3.
     CLUSTER_EVENT_TABLE = 13;
-    /// Large transactions, from staging until their writes have reached their own tables.
+    /// Holds the writes of large transactions, from staging until they have been copied to their
+    /// target tables.
     STAGED_TABLE = 20;
     /// Range tombstones: see [`range_deletion_key`](super::range_deletion_key). It never has rows.
     RANGE_DELETION_TABLE = 21;
@@ -55,8 +56,8 @@ system_tables! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum SystemIndex {
-    /// The outcome of each `pg_current_xact_id()`. The primary index is storage's own list of
-    /// commits.
+    /// The outcome of each transaction id that `pg_current_xact_id()` returned. The table's primary
+    /// index is separate: it is storage's own list of commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
     /// Each table's counter for new index numbers. Nodes of the first release never read this
     /// index.
@@ -71,8 +72,9 @@ pub enum SystemIndex {
     /// just this index's prefix, and storage appends the commit timestamp and the transaction id.
     /// The row is garbage collected together with the row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// One key per key prefix. Both the job that deletes the prefix's rows as garbage and the
-    /// transaction that bulk-loaded those rows lock it, so that they cannot both commit.
+    /// Has one key for each key prefix of bulk-loaded rows. The transaction that loaded the rows
+    /// locks this key, and so does the job that would delete them as garbage, so only one of the
+    /// two can commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
@@ -82,13 +84,14 @@ pub enum SystemIndex {
     /// Marks the tables that a commit truncates, for the export of commits that were lost in a
     /// failover.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Marks when a bulk load wrote its first rows to the journal, ahead of its own COMMIT. Used
-    /// for the export of commits that were lost in a failover.
+    /// Markers that record when a bulk load committed its first rows, ahead of its own COMMIT. They
+    /// are used to export the commits that were lost in a failover.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
     /// The last cluster state for which events were recorded.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
-    /// The blocks of a large transaction. Sharding ignores an index number's high byte, so this
-    /// index and the next share their shard with the primary index.
+    /// The blocks of writes of a staged large transaction. Sharding ignores the high byte of an
+    /// index number, so this index and `StagedDecisions` are on the same shard as the table's
+    /// primary index.
     StagedBlocks = index_of(STAGED_TABLE, 0x101),
     /// The key that is locked to publish or abort a large transaction.
     StagedDecisions = index_of(STAGED_TABLE, 0x201),

@@ -18,7 +18,8 @@ fn error_bound(
     max_error_micros: i64,
     estimate_micros: i64,
 ) -> Option<Duration> {
-    // systemd-timesyncd writes zero to both errors, however far off the clock is.
+    // Also require a positive `estimate_micros`, because systemd-timesyncd sets both error values
+    // to zero however far off the clock is.
     if state == libc::TIME_ERROR || status & libc::STA_UNSYNC != 0 || estimate_micros <= 0 {
         return None;
     }

@@ -14,8 +14,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Clock, machine_time};
 
-/// A clock that is ahead of the wall clock runs slow by one part in this many, until the wall clock
-/// has caught up.
+/// When this clock is ahead of the wall clock, it loses one nanosecond in every `CATCH_UP_DIVISOR`
+/// until the wall clock has caught up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
 /// `SystemClock::anchor` is updated only in steps of at least this size, so that most clock
 /// readings need no write to it.
@@ -54,22 +54,23 @@ fn slow_counter_nanos() -> u64 {
 /// Maps [`counter_nanos`] to cluster time. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Calibration {
-    /// The counter when the offsets were determined.
+    /// The value of the hardware counter at which the offsets below were measured.
     pub at: i64,
-    /// Cluster time minus the counter is at least this.
+    /// A lower bound on cluster time minus the hardware counter.
     pub earliest_offset: i64,
-    /// Cluster time minus the counter is at most this.
+    /// An upper bound on cluster time minus the hardware counter.
     pub latest_offset: i64,
-    /// How fast each bound widens, in parts per million.
+    /// How fast the earliest and latest bounds on cluster time each widen, in parts per million.
     pub drift_ppm: i64,
     /// The counter value from which [`Clock::is_synchronized`] returns false.
     pub expires: i64,
-    /// See [`Clock::ahead_of_wall`].
+    /// How far timestamps are ahead of the time of day. See [`Clock::ahead_of_wall`].
     pub ahead_of_wall: i64,
 }
 
 impl Calibration {
-    /// The bounds stop widening at this age, long after they have expired.
+    /// The clock's error bounds stop widening when the calibration reaches this age, which is long
+    /// after it has expired.
     const MAXIMUM_AGE_NANOS: i64 = 600_000_000_000;
 
     /// Bounds on cluster time at a counter value.
@@ -98,8 +99,8 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// `error_nanos` is the error bound before calibration: zero for a process that compares times
-    /// only with itself.
+    /// Creates an uncalibrated clock. `error_nanos` is its error bound until it is calibrated; zero
+    /// suits a process that never compares its times with another's.
     pub fn new(error_nanos: u64) -> SystemClock {
         SystemClock { error_nanos, ..SystemClock::default() }
     }
@@ -121,7 +122,8 @@ impl SystemClock {
         }
     }
 
-    /// Follows the clock of another process. States may arrive in any order.
+    /// Adopts the state that another process's clock has exported, so that this clock follows it.
+    /// States may arrive in any order.
     pub fn import(&self, state: ClockState) {
         let [anchor, latest, calibration @ ..] = state;
         self.anchor.fetch_max(anchor, Ordering::Relaxed);
@@ -212,7 +214,7 @@ mod tests {
     const HOUR: u64 = 3_600_000_000_000;
 
     #[test]
-    fn concurrent_readings_are_monotonic_and_well_ordered() {
+    fn concurrent_clock_readings_are_monotonic_with_earliest_at_most_latest() {
         let clock = SystemClock::new(0);
         let read = || {
             let mut last = clock.now();
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_stay_monotonic_across_calibrations() {
+    fn clock_bounds_stay_monotonic_across_calibrations() {
         let clock = SystemClock::new(0);
         let (hour, start) = (HOUR.cast_signed(), counter_nanos());
         let calibrate = |at, error: i64| {

@@ -64,7 +64,7 @@ struct Faults {
     /// The number of operations until power fails; `Some(0)` once it has.
     power: Option<u64>,
     failing_syncs: u64,
-    /// Syncs that succeed before the failing ones.
+    /// The number of syncs that still succeed before syncs start to fail.
     syncs_before_failure: u64,
     stalled: bool,
     capacity: Option<u64>,
@@ -301,8 +301,8 @@ impl SimulatedFiles {
 
 impl Files for SimulatedFiles {
     fn create_directory(&self, _path: &Path) -> io::Result<()> {
-        // Directories are implicit in the paths of their files, so the loss of one is not
-        // simulated.
+        // Directories exist only as parts of file paths, so the simulation never loses a directory
+        // in a crash.
         let disk = &mut *self.shared.disk.lock();
         disk.change(disk.generation)
     }
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn names_survive_only_after_the_directory_is_synced() {
+    fn file_names_survive_a_crash_only_after_the_directory_is_synced() {
         let mut seen = [false; 2];
         for seed in 0..64 {
             let files = SimulatedFiles::new();
