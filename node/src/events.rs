@@ -28,16 +28,17 @@ use replication::{Gate, Replication};
 use tokio::time::Instant;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
-/// The observation interval of a single-node cluster. It is longer, because such a node has little
-/// to observe and should not wake often while idle.
+/// How often a single-node cluster checks its state for events to record. The interval is longer
+/// than in a multi-node cluster, because there is little to observe and an idle node should not
+/// wake often.
 const LONE_OBSERVE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node is silent once it has missed its heartbeats for this long.
+/// A node is recorded as unresponsive once it has not answered heartbeats for this long.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The maximum number of uncommitted observations. When the queue is full, a new observation
-/// replaces the last one in it.
+/// The maximum number of observations of the cluster's state that wait to be committed as events.
+/// When the queue is full, a new observation replaces the newest one in it.
 const PENDING_MAX: usize = 256;
 
 struct Recorder {
@@ -49,7 +50,8 @@ struct Recorder {
     observed: tokio::sync::Notify,
 }
 
-/// Runs until the process ends. A witness, which does not store the log, returns at once.
+/// Records the cluster's events in `sys.events` until the process ends. Returns at once on a
+/// witness, which does not store that table.
 pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Role) {
     if role == Role::Witness {
         return;
@@ -70,7 +72,8 @@ impl Recorder {
         micros_of(self.member.clock().time_of_day())
     }
 
-    /// The term in which this node leads the first journal, if it may write events.
+    /// The Raft term in which this node leads journal 0. `None` if it is not the leader, or if the
+    /// cluster version does not allow events.
     fn term(&self) -> Option<u64> {
         let membership = self.member.membership();
         let status = self.member.journals().status(JournalId(0)).ok()?;
@@ -102,21 +105,23 @@ impl Recorder {
         let mut last_time = 0;
         loop {
             changes.borrow_and_update();
-            // Followers track silence too, so that a new leader need not restart the timers.
+            // Every node tracks how long its peers have been unresponsive, not only the leader that
+            // records events. A new leader then need not restart those timers.
             let nodes = self.member.membership().all().into_iter();
             let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
             match self.term() {
                 Some(term) if last.as_ref().is_some_and(|last| last.term == term) => {
                     let observation = self.observe(term, nodes);
                     if last.as_ref() != Some(&observation) {
-                        // Times order the observations, so they must increase even if the clock is
-                        // set back.
+                        // Observations are ordered by their times, so each time must be later than
+                        // the last, even if the clock is set back.
                         last_time = self.now().max(last_time + 1);
                         self.enqueue(last_time, observation.clone());
                         last = Some(observation);
                     }
                 }
-                // A new leader's view must not be older than what its predecessor has recorded.
+                // This node has just become leader. Catch up with storage before observing, so that
+                // its view is not older than what the previous leader recorded.
                 Some(term) if self.catch_up().await.is_ok() => {
                     last = Some(Observation { term, ..Observation::default() });
                     continue;
@@ -130,7 +135,7 @@ impl Recorder {
         }
     }
 
-    /// Whether a majority of the first journal's voters answers this node's heartbeats.
+    /// Whether a majority of the voters of journal 0 answer this node's heartbeats.
     fn reaches_majority(&self) -> bool {
         let Ok(status) = self.member.journals().status(JournalId(0)) else { return false };
         let voters = || status.members.iter().filter(|one| one.is_voter);

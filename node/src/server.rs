@@ -40,7 +40,7 @@ use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase};
 use crate::logging;
 
-/// A node whose roles are open.
+/// A running node, with its storage, journals and other components opened.
 struct Server {
     options: StartOptions,
     description: JoinRequest,
@@ -131,8 +131,8 @@ impl Server {
         std::future::pending().await
     }
 
-    /// HTTP is served before the node is ready, so that a node without a quorum can be inspected
-    /// and recovered.
+    /// Starts the HTTP routes. This happens before the node is ready, so that a node without a
+    /// quorum can be inspected and recovered.
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
@@ -210,7 +210,8 @@ impl Server {
     }
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
-        // Peers may reject a leaving node before it sees its own removal commit.
+        // Remember whether this node was leaving the cluster. Its peers may reject it as removed
+        // before it has seen the commit of its own removal.
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;

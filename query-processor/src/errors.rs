@@ -58,8 +58,8 @@ pub fn no_lock_service() -> SqlError {
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
-/// Maps the error of an internal commit for the client. Its own transaction has certainly not
-/// committed, so an unknown outcome becomes a retryable error.
+/// Converts the error of an internal commit that was made on behalf of a client. The client's own
+/// transaction has certainly not committed, so an unknown outcome becomes a retryable error.
 pub fn not_committed(error: SqlError) -> SqlError {
     match error.sqlstate() {
         sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => from_refusal(Refusal::Expired, |_, _| None),
@@ -151,12 +151,12 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
     .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
-/// Cluster version 1 has fixed, smaller limits.
+/// The hint for an error caused by the fixed, smaller size limits of cluster version 1.
 const FINALIZE_HINT: &str =
     "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
 
-/// `is_configured` is true if the operator set the limit, and false for the fixed limit of cluster
-/// version 1.
+/// The error for a transaction whose writes exceed `limit`. `is_configured` is true if the operator
+/// set the limit, and false for the fixed limit of cluster version 1.
 pub fn transaction_too_large(bytes: usize, limit: usize, is_configured: bool) -> SqlError {
     let mebibytes = limit >> 20;
     SqlError::new(
@@ -278,7 +278,8 @@ pub fn panicked() -> SqlError {
         .severity(Severity::Fatal)
 }
 
-/// Turns an exceeded limit into its error, and a panic into an error that ends this session only.
+/// Runs `work`. Turns an exceeded resource limit into its SQL error, and a panic into an error that
+/// ends only this session.
 pub fn guarded<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
     std::panic::catch_unwind(AssertUnwindSafe(|| limits::catch(work)))
         .unwrap_or_else(|_| Err(panicked()))

@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_named_panic_site_panics() {
+    fn injected_panic_fires_only_at_the_site_named_in_the_statement() {
         let text = "/* panic site: plan */ select 1";
         reach(text, "session");
         reach("select '/* panic site: plan */'", "plan");

@@ -22,8 +22,9 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// The longest wait for another thread to take over the other connections. The handoff is attempted
-/// only once, and on a busy machine a thread can take seconds to start.
+/// How long a session that starts a long statement waits for another thread to take over the other
+/// connections of its thread. The wait is generous, because the handoff is attempted only once, and
+/// on a busy machine a thread can take seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most threads that one session may occupy. A function that runs DDL or fetches from a cursor
 /// blocks its thread while that work runs on another.
@@ -33,7 +34,8 @@ thread_local! {
     static IS_IN_SESSION_TASK: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the caller runs on a session's own task, and so blocks that task.
+/// Whether the caller runs inside a session's async task, so that blocking here would block that
+/// task.
 pub fn is_in_session_task() -> bool {
     IS_IN_SESSION_TASK.get()
 }
@@ -85,8 +87,8 @@ impl Deadlines {
 struct Interrupts {
     handle: SessionHandle,
     deadlines: Mutex<Deadlines>,
-    /// Whether a deadline is set. Most sessions have none and never take the lock. Only the session
-    /// writes it.
+    /// Whether a deadline is set. It lets sessions without one, the usual case, skip locking
+    /// `deadlines`. Only the session itself writes this flag.
     has_deadline: AtomicBool,
 }
 
@@ -101,9 +103,10 @@ impl Supervisor for Interrupts {
         if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
             return;
         }
-        // `block_in_place` offers the scheduler to another thread, and takes it back only if no
-        // thread has accepted. A connection runtime has one worker, so once the spawned task has
-        // run, another thread has the scheduler.
+        // Hand this runtime's other tasks to another thread. `block_in_place` offers the tokio
+        // scheduler to another thread, but takes it back on return if no thread has accepted it
+        // yet. So wait here until a newly spawned task has run: the runtime has only one worker, so
+        // that proves the handoff.
         tokio::task::block_in_place(|| {
             let (ran, wait) = sync_channel(1);
             runtime.spawn(async move { ran.send(()) });

@@ -267,7 +267,8 @@ impl Link {
         streams.insert(id, shared);
         drop(streams);
         if self.is_closed() {
-            // A concurrent `close` may have missed this stream.
+            // The connection closed concurrently, and `close` may not have seen this stream, so
+            // remove it here.
             self.streams.lock().remove(&id);
         }
         Some(stream)
@@ -318,7 +319,8 @@ impl Link {
                     Err(_) => return "the peer has stopped reading".to_owned(),
                 }
             }
-            // TLS buffers the bytes that the socket did not accept.
+            // Flush, because the TLS layer buffers the bytes that the socket did not accept at
+            // once.
             if let Err(error) = writer.flush().await {
                 return format!("writing failed: {error}");
             }

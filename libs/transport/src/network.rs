@@ -208,7 +208,8 @@ impl Network {
         self.inner.retry_now(node);
     }
 
-    /// The shortest round-trip time to a node, as measured by the latest handshake of each class.
+    /// The shortest round-trip time to a node, among those measured by the latest handshake of each
+    /// traffic class.
     pub fn round_trip(&self, node: u64) -> Option<Duration> {
         let peers = self.inner.peers.lock();
         let of_node = peers.values().filter(|peer| peer.node() == node);
@@ -358,7 +359,8 @@ impl Inner {
             let links = accepted.entry((node, class)).or_default();
             links.retain(|link| !link.is_closed());
             if links.len() >= CONNECTIONS_PER_PEER_MAX {
-                // The oldest connection is most likely half-open.
+                // The peer has too many connections open. Close the oldest, which is the most
+                // likely to be half-open.
                 links.remove(0).close("replaced by a newer connection");
             }
             links.push(link.clone());

@@ -25,7 +25,8 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(5);
 const CLUSTER: [u8; 16] = [5; 16];
-/// Any id serves, because the transport only dispatches by it.
+/// The id of the tests' echo service. Any id would do, because the transport uses it only for
+/// dispatch.
 const ECHO: ServiceId = ServiceId::Journal;
 
 #[derive(Default)]
@@ -174,7 +175,7 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
     let stream = transport.open(to(node, Class::Bulk), Bytes::new(), SECOND).await;
     let Stream { mut sender, mut receiver } = stream.expect("opens");
     let sending = tokio::spawn(async move {
-        // Several times the window.
+        // Send several times the stream's flow control window.
         for number in 0..200_u32 {
             let body = vec![number as u8; 32 << 10];
             sender.send(body.into()).await.expect("sent");
@@ -191,7 +192,7 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_process_plaintext_and_tls_transports_meet_contract() {
+async fn in_process_plaintext_and_tls_transports_behave_alike() {
     let process = InProcess::default();
     let echo = Arc::new(Echo::default());
     let services = Services::default();
@@ -243,7 +244,7 @@ async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unread_stream_blocks_only_its_sender() {
+async fn unread_rpc_stream_blocks_its_sender_but_not_the_connection() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     set_addresses(&[(1, &one), (2, &two)]);
@@ -279,14 +280,15 @@ async fn protocol_violation_closes_only_offending_connection() {
         // A connection reset also counts as closed.
         let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut rest)).await.expect("cut off");
     };
-    // Garbage instead of a hello, an oversized hello, silence.
+    // Each of these must close the connection: garbage instead of a hello, an oversized hello, and
+    // silence.
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 64], &[4, 0, 0, 0, 1, 2, 3, 4], b""] {
         let mut stream = dial().await;
         stream.write_all(bytes).await.expect("sent");
         is_cut_off(stream).await;
     }
-    // After a proper hello: an oversized frame, an unknown kind, data far beyond a window,
-    // half-open silence.
+    // After a valid hello, each of these must close the connection: an oversized frame, an unknown
+    // frame kind, data far beyond the stream's window, and silence.
     let mut beyond = bytes::BytesMut::new();
     Frame::Open { id: 1, service: ECHO.number(), body: Bytes::from_static(b"unread") }
         .encode(&mut beyond);
@@ -343,10 +345,10 @@ async fn handshake_rejection_reports_reason() {
     let (other, _c) = self::authority().store(1);
     let told = reason(start(config(1, Security::Tls(other))).await.0, two.clone()).await;
     assert!(told.contains("certificate") || told.contains("UnknownIssuer"), "{told}");
-    // No TLS.
+    // A node without TLS is rejected.
     let told = reason(start(config(1, Security::Insecure)).await.0, two.clone()).await;
     assert!(told.contains("node 2"), "{told}");
-    // No protocol version in common.
+    // A node that has no protocol version in common with its peer is rejected.
     let mut newer = config(1, Security::Tls(store));
     (newer.identity.oldest, newer.identity.newest) = (8, 9);
     let told = reason(start(newer).await.0, two).await;
@@ -517,7 +519,7 @@ async fn decommissioned_node_is_rejected_and_notified() {
 }
 
 #[tokio::test]
-async fn successor_id_needs_the_certificate_of_a_node_that_is_not_removed() {
+async fn successor_node_id_is_accepted_only_with_a_current_members_certificate() {
     let authority = authority();
     let [(first, _a), (second, _b), (third, _c)] = [1, 2, 3].map(|node| authority.store(node));
     let (member, _) = start(config(1, Security::Tls(first))).await;

@@ -25,7 +25,7 @@ pub struct StreamEnded {
 /// A message, `None` at the normal end of the stream, or the reason that it was aborted.
 pub(crate) type Event = Result<Option<Bytes>, StreamEnded>;
 
-/// The bytes of the window that a message uses.
+/// The number of bytes that a message counts against the stream's flow control window.
 pub(crate) fn cost(body: &Bytes) -> usize {
     body.len() + MESSAGE_OVERHEAD
 }
@@ -35,14 +35,16 @@ pub(crate) struct Shared {
     pub id: u64,
     state: Mutex<State>,
     changed: Notify,
-    /// The window bounds this queue, since a peer that exceeds it is disconnected.
+    /// The messages that wait for the receiver. The channel is unbounded, but the stream's window
+    /// limits it: a peer that exceeds the window is disconnected.
     events: mpsc::UnboundedSender<Event>,
     sender_done: AtomicBool,
     receiver_done: AtomicBool,
 }
 
 struct State {
-    /// The bytes that may still be sent. The last message may make it negative.
+    /// The flow control credit: the bytes that may still be sent. A message larger than the
+    /// remaining credit makes it negative.
     credit: i64,
     /// The received bytes for which no new credit has been granted.
     unread: usize,

@@ -32,7 +32,7 @@ fn different_sizes(verb: &str) -> SqlError {
 }
 
 impl BitString {
-    /// `length` zeros.
+    /// A string of `length` zero bits.
     pub fn zeros(length: usize) -> SqlResult<BitString> {
         if length > MAX_BITS {
             return Err(too_large());
@@ -72,7 +72,7 @@ impl BitString {
         &self.bytes
     }
 
-    /// `101`, `b101` or `x1F`.
+    /// Parses a bit string in binary (`101` or `b101`) or hexadecimal (`x1F`).
     pub fn parse(text: &str) -> SqlResult<BitString> {
         let wrong = |character: char, base: &str| {
             SqlError::new(

@@ -14,9 +14,9 @@ pub struct TypeInfo {
     pub name: &'static str,
     /// The array type over this type; 0 if there is none.
     pub array: Oid,
-    /// The element of an array; 0 otherwise.
+    /// `typelem`: the element type of an array type; otherwise usually 0.
     pub element: Oid,
-    /// Bytes; −1 variable, −2 a C string.
+    /// `typlen`: the size in bytes, −1 for a variable-length type, or −2 for a C string.
     pub length: i16,
     pub by_value: bool,
     pub category: char,
@@ -25,7 +25,7 @@ pub struct TypeInfo {
     /// `typstorage`.
     pub storage: char,
     pub delimiter: char,
-    /// `b` base, `p` pseudo.
+    /// `pg_type.typtype`: `b` for a base type, `p` for a pseudo-type.
     pub typtype: char,
 }
 
@@ -71,13 +71,13 @@ pub fn type_info(type_oid: Oid) -> Option<&'static TypeInfo> {
     TYPE_INFO.get(index)
 }
 
-/// By the name in `pg_type` (`int4`, `_int4`), not by SQL's spelling.
+/// Looks up a type by its name in `pg_type` (`int4`, `_int4`), not by its SQL spelling.
 pub fn type_by_name(name: &str) -> Option<&'static TypeInfo> {
     TYPE_INFO.iter().find(|info| info.name == name)
 }
 
-/// By `pg_type` name or SQL's spelling: `integer`, `double precision`, `timestamp with time zone`,
-/// `int[]`.
+/// Looks up a type by its `pg_type` name or its SQL spelling, such as `integer`, `double
+/// precision`, `timestamp with time zone` or `int[]`.
 pub fn type_by_sql_name(name: &str) -> Option<Oid> {
     let name = name.trim();
     if let Some(element) = name.strip_suffix("[]") {
@@ -152,7 +152,8 @@ pub fn format_type(type_oid: Oid, modifier: i32) -> Option<String> {
             None => "numeric".to_owned(),
         },
         oid::VARCHAR => with_length("character varying", 4),
-        // Without a length, `character` would mean `character(1)`.
+        // The SQL spelling of `bpchar` is `character`, followed by the length if the modifier has
+        // one.
         oid::BPCHAR if modifier >= 4 => with_length("character", 4),
         oid::BPCHAR if modifier == -1 => "character".to_owned(),
         oid::BIT if modifier >= 0 => with_length("bit", 0),

@@ -245,8 +245,8 @@ impl Charset {
                 // characters must be rejected.
                 let is_extension = matches!(self.name(), "EUC_CN" | "EUC_KR")
                     && encoded.iter().any(|byte| *byte < 0xA1);
-                // The yen sign must not become a backslash, which is an escape in COPY and in
-                // arrays.
+                // Treat a non-ASCII character that encodes to ASCII as missing. Otherwise the yen
+                // sign would become a backslash, which is an escape in COPY and in arrays.
                 if is_missing || is_extension || encoded.is_ascii() {
                     return false;
                 }

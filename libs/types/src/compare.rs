@@ -33,8 +33,8 @@ pub fn compare(left: &Datum, right: &Datum) -> Ordering {
         | (Datum::Timestamp(left), Datum::Timestamp(right))
         | (Datum::TimestampTz(left), Datum::TimestampTz(right)) => left.cmp(right),
         (Datum::TimeTz(left, left_west), Datum::TimeTz(right, right_west)) => {
-            // By the instant in UTC; equal instants by zone, so that only identical values are
-            // equal.
+            // Compare by the instant in UTC, and break ties by zone offset, so that only identical
+            // values are equal.
             let instant = |time: i64, west: i32| time + i64::from(west) * 1_000_000;
             instant(*left, *left_west)
                 .cmp(&instant(*right, *right_west))
@@ -164,12 +164,12 @@ fn compare_arrays(left: &Array, right: &Array) -> Ordering {
         })
 }
 
-/// `char(n)`: trailing blanks do not count.
+/// Compares two `char(n)` values, ignoring trailing blanks.
 pub fn compare_bpchar(left: &str, right: &str) -> Ordering {
     left.trim_end_matches(' ').as_bytes().cmp(right.trim_end_matches(' ').as_bytes())
 }
 
-/// NaN equals itself and sorts last. Both zeros are equal.
+/// Compares two floats as PostgreSQL does: NaN equals itself and sorts last, and −0 equals 0.
 pub fn compare_float8(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
@@ -235,7 +235,8 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
     }
 }
 
-/// An array element or record field may be a `char(n)`, so trailing spaces are not hashed.
+/// Hashes an array element or a record field. Trailing spaces of text are ignored, because the
+/// member may be a `char(n)`.
 fn hash_member<H: Hasher>(member: &Datum, state: &mut H) {
     match member {
         Datum::Text(text) => hash_bytes(text.trim_end_matches(' ').as_bytes(), state),
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_have_equal_hashes() {
+    fn equal_datums_have_equal_hashes() {
         for (left, right) in [
             (Datum::Int2(5), Datum::Int8(5)),
             (Datum::Float8(0.0), Datum::Float8(-0.0)),
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn compare_matches_btree_operator_classes() {
+    fn datum_order_matches_postgresql_btree_order() {
         let array = |elements: Vec<Datum>| {
             Datum::Array(Arc::new(Array::from_elements(oid::INT4, elements)))
         };

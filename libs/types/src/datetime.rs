@@ -36,7 +36,7 @@ pub const SECOND_MICROSECONDS: i64 = 1_000_000;
 pub const MINUTE_MICROSECONDS: i64 = 60 * SECOND_MICROSECONDS;
 pub const HOUR_MICROSECONDS: i64 = 60 * MINUTE_MICROSECONDS;
 pub const DAY_MICROSECONDS: i64 = 24 * HOUR_MICROSECONDS;
-/// Zones are less than 16 hours from UTC.
+/// The largest offset of a time zone from UTC, in seconds: just under 16 hours.
 pub const MAX_ZONE_SECONDS: i32 = 16 * 3600 - 1;
 /// Seconds from 1970-01-01 to 2000-01-01.
 pub const UNIX_EPOCH_SECONDS: i64 = 946_684_800;

@@ -22,7 +22,7 @@ pub enum Datum {
     Int8(i64),
     Float4(f32),
     Float8(f64),
-    /// Exact, any size, with NaN and infinities.
+    /// A `numeric`: an exact number of any size, NaN or an infinity.
     Numeric(crate::numeric::Numeric),
     Text(Arc<str>),
     Bytea(Arc<[u8]>),
@@ -38,7 +38,8 @@ pub enum Datum {
     TimeTz(i64, i32),
     /// Microseconds since 2000-01-01 00:00; `i64::MIN` and `i64::MAX` are −infinity and infinity.
     Timestamp(i64),
-    /// Microseconds since 2000-01-01 00:00 UTC; infinities as above.
+    /// Microseconds since 2000-01-01 00:00 UTC; `i64::MIN` and `i64::MAX` are −infinity and
+    /// infinity.
     TimestampTz(i64),
     Interval(Arc<Interval>),
     /// `jsonb`. The type `json` keeps its input text and is [`Datum::Text`].
@@ -48,7 +49,7 @@ pub enum Datum {
     Record(Arc<[(Oid, Datum)]>),
     /// An unsigned number of 64 bits: `xid8`, `pg_lsn`, and the bytes of `macaddr` and `macaddr8`.
     Unsigned(u64),
-    /// Cents.
+    /// A `money` value, in cents.
     Money(i64),
     /// A value of an enum: the sort position of its label, which never changes. The catalog knows
     /// the label.
@@ -81,7 +82,7 @@ pub struct Interval {
 pub struct Array {
     pub element: Oid,
     pub dimensions: Vec<ArrayDimension>,
-    /// In row-major order.
+    /// The elements, in row-major order.
     pub elements: Vec<Datum>,
 }
 

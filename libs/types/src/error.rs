@@ -67,7 +67,8 @@ pub struct ErrorFields {
 }
 
 impl SqlError {
-    /// Marked cold, so that the compiler moves error paths out of hot code.
+    /// Creates an error. The function is marked cold, so that the compiler moves error paths out of
+    /// hot code.
     #[cold]
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> SqlError {
         SqlError(Box::new(ErrorFields {

@@ -52,7 +52,7 @@ pub enum DateOrder {
     YearMonthDay,
 }
 
-/// `IntervalStyle`.
+/// The values of the `IntervalStyle` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum IntervalFormat {
     #[default]
@@ -62,7 +62,7 @@ pub enum IntervalFormat {
     Iso8601,
 }
 
-/// `bytea_output`.
+/// The values of the `bytea_output` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ByteaFormat {
     #[default]
@@ -86,7 +86,8 @@ pub struct Formats {
     /// `array_nulls`: an unquoted NULL in an array literal is a null element.
     pub array_nulls: bool,
     pub quote_all_identifiers: bool,
-    /// The settings that name a locale whose formats are not built in.
+    /// The locale settings, such as `lc_monetary`, whose current value is a locale without built-in
+    /// formats.
     pub unsupported_locales: Vec<LocaleSetting>,
     pub sent_tids: Arc<SentHandles>,
 }

@@ -8,7 +8,7 @@ use crate::{SqlError, SqlResult, sqlstate};
 
 pub type Pair = (String, Option<String>);
 
-/// Keys are unique and ordered by length, then by bytes.
+/// An `hstore` value. Its keys are unique, and ordered by length, then by bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hstore(Vec<Pair>);
 

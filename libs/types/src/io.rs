@@ -36,7 +36,7 @@ pub struct InputContext<'a> {
     pub now: i64,
 }
 
-/// 22P02 with PostgreSQL's usual message.
+/// The 22P02 error "invalid input syntax for type …", worded as in PostgreSQL.
 pub(crate) fn invalid_syntax(type_name: &str, text: &str) -> SqlError {
     SqlError::new(
         sqlstate::INVALID_TEXT_REPRESENTATION,

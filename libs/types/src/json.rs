@@ -39,7 +39,7 @@ fn compare_keys(left: &str, right: &str) -> std::cmp::Ordering {
 }
 
 impl Json {
-    /// 22P02 "invalid input syntax for type json" with PostgreSQL's DETAIL and CONTEXT.
+    /// Parses JSON text. Invalid input fails with 22P02, with PostgreSQL's DETAIL and CONTEXT.
     pub fn parse(text: &str) -> SqlResult<Json> {
         parse::parse(text)
     }
@@ -75,7 +75,7 @@ impl Json {
         elements.get(usize::try_from(index).ok()?)
     }
 
-    /// `#>`: each step a key, or an index of an array.
+    /// The `#>` operator: follows `path`, in which each step is an object key or an array index.
     pub fn get_path<S: AsRef<str>>(&self, path: &[S]) -> Option<&Json> {
         path.iter().try_fold(self, |value, step| match value {
             Json::Object(_) => value.get(step.as_ref()),
@@ -84,7 +84,7 @@ impl Json {
         })
     }
 
-    /// `@>`.
+    /// The `@>` operator: whether this value contains `other`.
     pub fn contains(&self, other: &Json) -> bool {
         match (self, other) {
             // Only a top-level array can contain a bare scalar.
@@ -110,7 +110,7 @@ impl Json {
         }
     }
 
-    /// "null", "boolean", "number", "string", "array", "object".
+    /// The name of the value's JSON type, as `jsonb_typeof` returns it.
     pub fn type_name(&self) -> &'static str {
         match self {
             Json::Null => "null",

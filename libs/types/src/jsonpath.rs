@@ -13,7 +13,7 @@ mod tests;
 use crate::error::SqlResult;
 use crate::numeric::Numeric;
 
-/// A whole path.
+/// A parsed `jsonpath` value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath {
     /// Lax mode: structural errors are suppressed, and arrays are wrapped and unwrapped as needed.
@@ -29,11 +29,11 @@ pub enum Node {
     Number(Numeric),
     String(String),
     Variable(String),
-    /// `$`
+    /// `$`, the document being queried.
     Root,
-    /// `@`
+    /// `@`, the item that a filter is testing.
     Current,
-    /// `last`
+    /// `last`, the last index of the array being subscripted.
     Last,
     /// A primary expression followed by accessors.
     Path(Box<Node>, Vec<Accessor>),
@@ -60,7 +60,8 @@ pub enum Accessor {
     Key(String),
     AnyKey,
     AnyElement,
-    /// Single subscripts and ranges.
+    /// An array subscript such as `[1, 3 to 5]`. Each item is one index, or the two ends of a
+    /// range.
     Elements(Vec<(Node, Option<Node>)>),
     /// `.**{first to last}`; [`LAST_LEVEL`] stands for `last`.
     Levels(u32, u32),
@@ -70,7 +71,7 @@ pub enum Accessor {
     Datetime(Option<String>),
 }
 
-/// `last` as a level of `.**`.
+/// The value that stands for the keyword `last` in the nesting levels of `.**{first to last}`.
 pub const LAST_LEVEL: u32 = u32::MAX;
 
 /// A method without arguments.
@@ -155,7 +156,8 @@ impl Comparison {
 }
 
 impl JsonPath {
-    /// Fails with 42601 and PostgreSQL's messages, or with 22P02 for empty input.
+    /// Parses a `jsonpath`. A syntax error fails with 42601 and PostgreSQL's message, and empty
+    /// input with 22P02.
     pub fn parse(text: &str) -> SqlResult<JsonPath> {
         parse::parse(text)
     }

@@ -86,7 +86,7 @@ pub fn parse_money(text: &str) -> SqlResult<i64> {
     if negative { Ok(value) } else { value.checked_neg().ok_or_else(|| too_large(text)) }
 }
 
-/// `-$1,234.50`.
+/// Writes an amount in cents in the form `-$1,234.50`.
 pub fn write_money(value: i64, out: &mut String) {
     if value < 0 {
         out.push('-');

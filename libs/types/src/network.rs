@@ -14,7 +14,7 @@ pub struct Inet {
     /// The address in the first 4 or all 16 bytes; the others are zero.
     pub address: [u8; 16],
     pub is_v6: bool,
-    /// The prefix: 0 to 32 or 128.
+    /// The length of the network prefix in bits: at most 32 for IPv4 and 128 for IPv6.
     pub bits: u8,
 }
 
@@ -69,7 +69,7 @@ impl Inet {
         self.network() == *self
     }
 
-    /// Whether the first `bits` of both are the same.
+    /// Whether the two addresses have the same family and the same first `bits` bits.
     pub fn shares_prefix(&self, other: &Inet, bits: u8) -> bool {
         let mask = self.mask(bits);
         self.is_v6 == other.is_v6
@@ -81,7 +81,7 @@ impl Inet {
         self.is_v6 == other.is_v6 && self.bits <= other.bits && self.shares_prefix(other, self.bits)
     }
 
-    /// As a number of 128 bits.
+    /// The address as an unsigned integer.
     pub fn number(&self) -> u128 {
         let number = u128::from_be_bytes(self.address);
         if self.is_v6 { number } else { number >> 96 }
@@ -117,7 +117,7 @@ impl Inet {
         }
         let address = Ipv6Addr::from(self.address);
         let segments = address.segments();
-        // Addresses with six leading zero groups carry an IPv4 address.
+        // Print an address with six leading zero groups as an IPv4-compatible address, `::a.b.c.d`.
         if segments[..6] == [0; 6] && segments[6] != 0 {
             let [a, b, c, d] = [12, 13, 14, 15].map(|at| self.address[at]);
             let _ = write!(out, "::{}", Ipv4Addr::new(a, b, c, d));
@@ -206,7 +206,8 @@ fn parse_bits(text: &str, most: u8) -> Option<u8> {
 }
 
 impl Ord for Inet {
-    /// By family, network, length of the prefix, then the whole address.
+    /// Orders by address family, then by network part, then by prefix length, then by the whole
+    /// address.
     fn cmp(&self, other: &Inet) -> Ordering {
         let common = self.bits.min(other.bits);
         let masked = |inet: &Inet| {
@@ -282,7 +283,7 @@ pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     }
 }
 
-/// 6 bytes as 8, with `ff:fe` in the middle.
+/// Converts a 6-byte MAC address to 8 bytes by inserting `ff:fe` in the middle.
 pub fn widened(value: u64) -> u64 {
     (value & 0xffff_ff00_0000) << 16 | 0xff_fe00_0000 | value & 0xff_ffff
 }

@@ -30,15 +30,16 @@ use digits::{Digits, GROUP_DIGITS};
 
 /// The maximum number of digits after the decimal point.
 pub const MAX_SCALE: i32 = 16_383;
-/// Highest exponent, in groups of four digits, of the first digit.
+/// The largest weight of a `numeric`: the power of 10,000 of its first four-digit group.
 pub(crate) const MAX_WEIGHT: i32 = 32_767;
 /// The minimum number of significant digits in the result of division, roots, powers and
 /// logarithms.
 pub(crate) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 /// The maximum scale of the result of division, roots, powers and logarithms.
 pub(crate) const MAX_DISPLAY_SCALE: i32 = 1_000;
-/// Mantissas of this size and above use the large form. The margin leaves room in 128 bits for the
-/// three padding digits that conversion to groups may add.
+/// The bound on the mantissa of the `i128` representation. Larger values are stored as four-digit
+/// groups. The bound leaves room in 128 bits for the three padding digits that conversion to groups
+/// may add.
 const SMALL_LIMIT: i128 = 10_i128.pow(35);
 
 /// An exact number.
@@ -48,12 +49,13 @@ pub struct Numeric(Stored);
 /// The in-memory representation.
 #[derive(Clone, Debug)]
 enum Stored {
-    /// The small form, with a mantissa that fits 64 bits.
+    /// The value `mantissa / 10^scale`, where the mantissa fits 64 bits.
     Short {
         mantissa: i64,
         scale: u16,
     },
-    /// The small form, with a longer mantissa.
+    /// The value `mantissa / 10^scale`, stored as `(mantissa, scale)`, where the mantissa needs
+    /// more than 64 bits.
     Long(Box<(i128, u16)>),
     Large(Box<Digits>),
     NaN,
@@ -61,7 +63,8 @@ enum Stored {
     NegativeInfinity,
 }
 
-/// The view that arithmetic matches on, in which `Short` and `Long` are both `Small`.
+/// A borrowed view of a number for arithmetic. It merges the stored variants `Short` and `Long`
+/// into `Small`.
 #[derive(Clone, Copy, Debug)]
 enum Form<'a> {
     /// `mantissa / 10^scale`, with `|mantissa| < SMALL_LIMIT`.
@@ -158,7 +161,8 @@ impl Numeric {
         Numeric(Stored::Short { mantissa, scale: scale.min(MAX_SCALE as u16) })
     }
 
-    /// Chooses the form; the digits must be within the limits.
+    /// Builds a value from `digits` in the most compact representation. The digits must be within
+    /// the limits of `numeric`.
     fn from_digits(mut digits: Digits) -> Numeric {
         digits.strip();
         match digits.to_mantissa(SMALL_LIMIT) {
@@ -167,7 +171,8 @@ impl Numeric {
         }
     }
 
-    /// Chooses the form and checks the limits of the type.
+    /// Builds a value from `digits` in the most compact representation. Fails if it exceeds the
+    /// limits of `numeric`.
     fn checked(mut digits: Digits) -> SqlResult<Numeric> {
         digits.strip();
         if digits.weight > MAX_WEIGHT || i32::from(digits.scale) > MAX_SCALE {
@@ -239,7 +244,7 @@ impl Numeric {
         }
     }
 
-    /// −1, 0 or 1; NaN is 0.
+    /// The sign as −1, 0 or 1. It is 0 for NaN.
     pub fn signum(&self) -> i32 {
         match self.form() {
             Form::Small { mantissa, .. } => mantissa.signum() as i32,
@@ -290,7 +295,8 @@ impl Numeric {
         if self.signum() < 0 { self.neg() } else { self.clone() }
     }
 
-    /// Both mantissas brought to the larger scale.
+    /// The mantissas of `self` and `other`, rescaled to the larger of their two scales, and that
+    /// scale. `None` if either does not fit the integer representation.
     fn aligned(&self, other: &Numeric) -> Option<(i128, i128, u16)> {
         let (left, left_scale) = self.as_parts()?;
         let (right, right_scale) = other.as_parts()?;

@@ -25,7 +25,7 @@ pub struct Bound {
 /// A range of values between two bounds.
 #[derive(Clone, Debug)]
 pub struct Range {
-    /// The subtype.
+    /// The range's subtype: the type of its bounds.
     pub element: Oid,
     pub is_empty: bool,
     pub lower: Bound,
@@ -192,7 +192,7 @@ impl Range {
             && other.lower_to_upper(self).is_le()
     }
 
-    /// `<<`
+    /// The range operator `<<`: whether this range lies strictly to the left of `other`.
     pub fn is_before(&self, other: &Range) -> bool {
         !self.is_empty && !other.is_empty && other.lower_to_upper(self).is_gt()
     }
@@ -202,12 +202,12 @@ impl Range {
         !self.is_empty && !other.is_empty && self.upper_to(other).is_le()
     }
 
-    /// `&>`
+    /// The range operator `&>`: whether this range does not extend to the left of `other`.
     pub fn is_over_right(&self, other: &Range) -> bool {
         !self.is_empty && !other.is_empty && self.lower_to(other).is_ge()
     }
 
-    /// `-|-`
+    /// The range operator `-|-`: whether the ranges touch without overlapping.
     pub fn is_adjacent(&self, other: &Range) -> bool {
         let touch = |upper: &Bound, lower: &Bound| match (&upper.value, &lower.value) {
             (Some(high), Some(low)) => {
@@ -220,7 +220,7 @@ impl Range {
             && (touch(&self.upper, &other.lower) || touch(&other.upper, &self.lower))
     }
 
-    /// From the lower of the lower bounds to the higher of the upper ones, gaps included.
+    /// The smallest range that contains both ranges, including any gap between them.
     pub fn merge(&self, other: &Range) -> Range {
         if self.is_empty {
             return other.clone();
@@ -234,7 +234,7 @@ impl Range {
         Range { element: self.element, is_empty: false, lower, upper }
     }
 
-    /// `+`
+    /// The range operator `+`. Fails if there is a gap between the two ranges.
     pub fn union(&self, other: &Range) -> SqlResult<Range> {
         if !self.is_empty && !other.is_empty && !self.overlaps(other) && !self.is_adjacent(other) {
             return Err(data_error("result of range union would not be contiguous"));
@@ -242,7 +242,7 @@ impl Range {
         Ok(self.merge(other))
     }
 
-    /// `*`
+    /// The range operator `*`: the values that are in both ranges.
     pub fn intersection(&self, other: &Range) -> Range {
         if !self.overlaps(other) {
             return Range::empty(self.element);
@@ -271,7 +271,7 @@ impl Range {
         parts
     }
 
-    /// `-`
+    /// The range operator `-`. Fails if the result would have two parts.
     pub fn difference(&self, other: &Range) -> SqlResult<Range> {
         match self.remainders(other) {
             [left, right] if right.is_empty => Ok(left),

@@ -11,7 +11,7 @@ use crate::io::invalid_syntax;
 pub struct Snapshot {
     pub xmin: u64,
     pub xmax: u64,
-    /// Ascending, in `xmin..xmax`.
+    /// The ids of the transactions in progress, in ascending order and within `xmin..xmax`.
     pub running: Vec<u64>,
 }
 

@@ -16,18 +16,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{Datum, SqlError, SqlResult, sqlstate};
 
-/// The block numbers that handles use. Very low and very high numbers are left out, because tools
-/// that split a table by block number use them to mean "no bound".
+/// The range of block numbers in the `ctid` values that are sent to clients. Very low and very high
+/// numbers are left out, because tools that split a table by block number use them to mean "no
+/// bound".
 const HANDLE_BLOCKS: Range<u64> = 0x1000_0000..0xF000_0000;
 /// The prefixes of `tid` literals that sort before (`LOW`) and after (`HIGH`) all row keys. No row
 /// key begins with either prefix.
 const LOW: [u8; 6] = [0; 6];
 const HIGH: [u8; 6] = [0xFF; 6];
-/// The size of each of the cache's two generations.
+/// The size limit of each of the two maps of the `ctid` cache. When the current map is full, it
+/// replaces the previous one.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The maximum number of evicted handles tracked per transaction. Beyond it, resolving a new handle
-/// needs a scan.
+/// The maximum number of `ctid` values per transaction that are remembered as evicted from the
+/// cache. Beyond it, resolving a newly sent `ctid` needs a table scan.
 const MAXIMUM_EVICTED: usize = 2 << 20;
 
 /// A cache of the handles sent to one session, with their row keys.
@@ -37,7 +39,8 @@ const MAXIMUM_EVICTED: usize = 2 << 20;
 #[derive(Debug, Default)]
 pub struct SentHandles(Mutex<Cache>);
 
-/// Keys by handle; `None` where the handle may have been sent for two keys.
+/// Maps each `ctid` value sent to the client (a hash of the row key) to that key. The entry is
+/// `None` if the value may have been sent for two keys.
 type Generation = BTreeMap<u64, Option<Arc<[u8]>>>;
 
 #[derive(Debug, Default)]
@@ -78,7 +81,8 @@ impl SentHandles {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The only key that was sent as this handle.
+    /// The row key behind a `ctid` value (`handle`) that was sent to the client. `None` if the
+    /// handle is unknown, or may stand for more than one key.
     pub fn key(&self, handle: u64) -> Option<Arc<[u8]>> {
         self.lock().get(handle).cloned().flatten()
     }
@@ -90,8 +94,8 @@ impl SentHandles {
         }
     }
 
-    /// The 48-bit `(block,offset)` to send to the client for `value`. For a row key this is its
-    /// handle, which is also recorded in the cache.
+    /// The 48-bit `(block,offset)` to send to the client for a `tid`. If `value` is a row key, the
+    /// result is a hash of the key, and the pair is recorded in the cache.
     pub(crate) fn external(&self, value: &Arc<[u8]>) -> u64 {
         literal_position(value).unwrap_or_else(|| {
             let handle = handle(value);
@@ -116,15 +120,16 @@ pub fn stable_hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> 29)
 }
 
-/// The handle of a row key, as `block << 16 | offset`. The offset is one that PostgreSQL considers
-/// valid.
+/// The `ctid` that clients see for a row key: a hash of the key, as `block << 16 | offset`. The
+/// offset is one that PostgreSQL considers valid.
 pub fn handle(key: &[u8]) -> u64 {
     let hash = stable_hash(key);
     let blocks = HANDLE_BLOCKS.end - HANDLE_BLOCKS.start;
     ((HANDLE_BLOCKS.start + hash % blocks) << 16) | (1 + hash / blocks % 0xFFF0)
 }
 
-/// The literal for `block << 16 | offset`.
+/// Builds the datum for a `tid` that a client sent, given as `block << 16 | offset`. It is not
+/// resolved to a row key yet.
 pub fn literal(position: u64) -> Datum {
     let prefix = if (position >> 16) < HANDLE_BLOCKS.start { LOW } else { HIGH };
     let mut bytes = prefix.to_vec();
@@ -137,8 +142,8 @@ fn literal_position(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(rest.try_into().ok()?))
 }
 
-/// If `value` is a literal within the range of handles, and so may identify a row, returns that
-/// handle.
+/// If `value` is a `tid` that a client sent, and is in the range of `(block,offset)` values that
+/// can stand for a row, returns it as a 48-bit number.
 pub fn unresolved(value: &Datum) -> Option<u64> {
     let Datum::Bytea(value) = value else { return None };
     literal_position(value).filter(|position| HANDLE_BLOCKS.contains(&(position >> 16)))
@@ -162,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colliding_tid_handle_stays_unresolved_after_eviction() {
+    fn ctid_sent_for_two_rows_stays_ambiguous_after_cache_eviction() {
         let (first, second): (Arc<[u8]>, Arc<[u8]>) = ([1].into(), [2].into());
         let large: Arc<[u8]> = vec![0; GENERATION_BYTES].into();
         for generations_between in 0..4 {

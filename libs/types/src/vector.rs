@@ -57,7 +57,7 @@ pub fn modifier(dimensions: i32) -> Result<i32, String> {
     Ok(dimensions)
 }
 
-/// `[1,2.5,-3]`.
+/// Parses the text form of a vector, such as `[1,2.5,-3]`.
 pub fn parse(text: &str) -> SqlResult<Vec<f32>> {
     let invalid = || {
         SqlError::new(

@@ -37,7 +37,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseError> {
     Duration::try_from_secs_f64(number * seconds).map_err(|_| ParseError::OutOfRange)
 }
 
-/// Returns bytes.
+/// Parses a size such as `64MiB`, and returns it in bytes.
 pub fn parse_size(text: &str) -> Result<u64, ParseError> {
     let (number, unit) = split_unit(text);
     let binary = match unit.strip_suffix(['b', 'B']).unwrap_or(unit) {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn large_units_fractions_and_sums_are_accepted() {
+    fn durations_and_sizes_accept_large_units_fractions_and_sums() {
         assert_eq!(parse_duration("35d"), Ok(Duration::from_secs(35 * 86_400)));
         assert_eq!(parse_duration("1h30min"), Ok(Duration::from_secs(5_400)));
         assert_eq!(parse_size("1.5GiB"), Ok(3 << 29));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_and_overflowing_values_are_rejected() {
+    fn invalid_and_overflowing_durations_and_sizes_are_rejected() {
         for text in ["", "s", "-1s", "inf", "nan s", "5M", "2 fortnights", "1e30h"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn time_bounds_are_inclusive_and_named_in_the_error() {
+    fn duration_option_bounds_are_inclusive_and_named_in_the_error() {
         let parse = time_between("300ms", "1min");
         assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
         assert_eq!(parse("60"), Ok(Duration::from_secs(60)));

@@ -39,7 +39,7 @@ pub struct ListenAddress {
 }
 
 impl ListenAddress {
-    /// `None` for an IP address and for `localhost`.
+    /// The host name that the address was given as; `None` for an IP address and for `localhost`.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_address_stays_on_loopback() {
+    fn exact_listen_address_is_not_widened_from_loopback_to_wildcard() {
         let socket = SocketAddr::from((DEBIAN_OWN_ADDRESS, 9));
         let address = ListenAddress { socket, name: Some("db1".to_owned()) };
         assert!(address.for_other_hosts().ip().is_unspecified());

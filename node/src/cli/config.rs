@@ -40,8 +40,8 @@ pub fn command() -> Command {
     )
 }
 
-/// Adds `--config` to each command that reads variables, and lets switches take the usual words for
-/// true and false.
+/// Adds `--config` to each command that has options with environment variables, and lets Boolean
+/// flags accept the usual words for true and false.
 fn extend(command: Command) -> Command {
     let command = command.mut_subcommands(extend).mut_args(|option| match option.get_action() {
         ArgAction::SetTrue => option.value_parser(parse_boolean),
@@ -114,9 +114,11 @@ fn selected<'a>(command: &'a Command, matches: &'a ArgMatches) -> (&'a Command, 
     }
 }
 
-/// The file's values for the options that neither a flag nor a variable sets.
+/// The values from the `--config` file, for the options that neither a flag nor an environment
+/// variable sets.
 fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Setting>, file::Error> {
-    // The second pass reports errors, and prints help.
+    // This first parse only finds the command and `--config`. Errors and `--help` are left to the
+    // second parse.
     let Ok(matches) = root.clone().ignore_errors(true).try_get_matches_from(arguments) else {
         return Ok(Vec::new());
     };

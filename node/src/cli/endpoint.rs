@@ -102,7 +102,8 @@ impl EndpointOptions {
     }
 }
 
-/// A proxied connection takes two file descriptors.
+/// Reduces the `wanted` number of connections to what the open-file limit allows. A proxied
+/// connection takes two file descriptors.
 fn connection_limit(wanted: usize) -> usize {
     if let Err(error) = query_processor::process::host::raise_file_limit() {
         tracing::warn!(%error, "could not raise the open-file limit");

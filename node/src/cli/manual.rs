@@ -9,7 +9,7 @@ use exit::Exit;
 use super::config;
 
 pub fn print_completions(shell: Shell) -> Result<(), Exit> {
-    // clap_complete panics if its output is closed.
+    // Generate into a buffer, because clap_complete panics if its output is closed.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut config::command(), "quorate", &mut script);
     let written = std::io::stdout().write_all(&script);

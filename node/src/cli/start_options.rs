@@ -268,8 +268,8 @@ fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
     if text == "never" { Ok(Duration::MAX) } else { parse_duration(text) }
 }
 
-/// A round of heartbeats can take two seconds, so a shorter delay would start a repair after a
-/// single lost heartbeat.
+/// Parses `--repair-after`, which must be at least 3s. A round of heartbeats can take two seconds,
+/// so a shorter delay would start a repair after a single lost heartbeat.
 fn repair_delay(text: &str) -> Result<Duration, String> {
     let delay = parse_delay(text).map_err(|error| error.to_string())?;
     (delay >= Duration::from_secs(3))
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_override_requires_two_addresses() {
+    fn reach_option_requires_advertised_and_actual_host_and_port() {
         assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
         assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
     }

@@ -24,18 +24,19 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
 
-/// Each check keeps one thread busy.
+/// The maximum number of concurrent `quorate check` runs. Each keeps one thread busy.
 const MAXIMUM_CHECKS: usize = 8;
 const QUEUED_EVENTS: usize = 64;
-/// A client that stops reading must not pin a snapshot for ever.
+/// How long a check waits for its client to accept the next event. Without a limit, a client that
+/// stops reading would pin a snapshot for ever.
 const SEND_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs checks on request.
+/// Serves the requests of `quorate check`.
 pub struct CheckService {
     status: Arc<NodeStatus>,
     role: Role,
     token: String,
-    /// Never set on a node that serves no SQL.
+    /// The SQL services, set once they have started. Never set on a node that serves no SQL.
     services: std::sync::OnceLock<Arc<Services>>,
     permits: Arc<Semaphore>,
 }
@@ -67,8 +68,8 @@ impl CheckService {
             };
         };
         if self.role == Role::Gateway {
-            // A gateway cannot pin row versions on the nodes that it reads from, so limit the
-            // snapshot to half the maximum transaction age.
+            // A gateway node cannot pin row versions on the nodes that it reads from, so limit the
+            // snapshot's age to half the maximum transaction age.
             request.snapshot_age = request.snapshot_age.min(services.config.transaction_age / 2);
         }
         check::run(services, &request, reporter)

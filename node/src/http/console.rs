@@ -39,7 +39,8 @@ struct NodeHost {
     recorder: Mutex<Recorder>,
 }
 
-/// Starts to record the history, and serves the console and `routes`.
+/// Starts to record the samples for the console's charts, and serves the web console together with
+/// `routes`.
 pub fn serve(
     listener: impl Listener<Addr = SocketAddr>,
     routes: Router,
@@ -57,8 +58,8 @@ pub fn serve(
     runtime::spawn(web_console::serve(listener, routes.merge(report), host));
 }
 
-/// The time that assigns the console's history samples to time slots. It is cluster time, so that
-/// the samples of different nodes line up.
+/// The current cluster time, by which the console's chart samples are assigned to time slots. Using
+/// cluster time makes the samples of different nodes line up.
 fn cluster_time(status: &NodeStatus) -> Duration {
     Duration::from_nanos(status.member.clock().now().latest.0)
 }
@@ -165,7 +166,8 @@ impl Host for NodeHost {
     }
 }
 
-/// The response is JSON, which lets later versions add fields.
+/// Answers another node's request for this node's console report. The response is JSON, which lets
+/// later versions add fields.
 impl Service for NodeHost {
     fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let report = wire::decode(&body).map(|known_slot| self.report(known_slot));

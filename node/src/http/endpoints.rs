@@ -11,7 +11,8 @@ use axum::routing::get;
 use axum::{Json, Router};
 use parking_lot::Mutex;
 
-/// An endpoint polls four times a second, and gives up on a poll after two seconds.
+/// How long the last report of a `quorate endpoint` proxy is kept. A live proxy polls four times a
+/// second, and gives up on a poll after two seconds.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 const MAXIMUM_ENDPOINTS: usize = 4_096;
 const MAXIMUM_HEADER_BYTES: usize = 128;
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_endpoint_report_is_kept_until_it_expires() {
+    fn last_report_of_each_endpoint_proxy_is_kept_until_it_expires() {
         let (mut endpoints, start) = (Endpoints::default(), Instant::now());
         let report = |header| parse(header).expect("valid");
         endpoints.record(report("a 1 blue"), start);

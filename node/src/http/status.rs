@@ -38,7 +38,7 @@ const BUCKETS: &[f64] = &[
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,
 ];
-/// Histogram samples are buffered until upkeep folds them into buckets.
+/// How often the metrics exporter folds its buffered histogram samples into buckets.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
 /// The node's lifecycle phase.
@@ -161,7 +161,8 @@ impl NodeStatus {
         let nodes = self.member.membership().nodes();
         let mut working = nodes.clone();
         working.retain(|one| self.is_working(one.node));
-        // A single node's full disk is reported as a disk problem, not as lost redundancy.
+        // Count a single node as working even if its disk is full. That is reported as a disk
+        // problem, not as lost redundancy.
         let working = if nodes.len() > 1 { &working } else { &nodes };
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let replicas = self.member.membership().settings().journal_replicas;

@@ -15,7 +15,7 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && differences == 0
 }
 
-/// Requires the command token.
+/// Fails unless the request's `Authorization` header has the bearer token `expected`.
 pub fn authorize(headers: &HeaderMap, expected: &str) -> Result<(), (StatusCode, String)> {
     let value = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
     let token = value.and_then(|value| value.strip_prefix(b"Bearer "));
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_unique_and_compared_in_full() {
+    fn http_command_tokens_are_unique_and_compared_in_full() {
         let (one, other) = (generate(), generate());
         assert_eq!(one.len(), 64);
         assert!(constant_time_eq(one.as_bytes(), one.as_bytes()));

@@ -1,5 +1,5 @@
-//! `GET /api/v1/transactions`: the age of this node's oldest open transaction, for the blue/green
-//! guardrail.
+//! `GET /api/v1/transactions`: the age of this node's oldest open transaction, for the safety
+//! checks of a blue/green deployment.
 
 use std::sync::{Arc, OnceLock};
 

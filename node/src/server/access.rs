@@ -25,9 +25,9 @@ use crate::server::identity::certificate_source;
 const RULES_FILE: &str = "pg_hba.conf";
 const MAX_RULES_BYTES: u64 = 4 << 20;
 
-/// Certificates and rules of a node.
+/// The TLS certificates and `pg_hba.conf` rules that control client access to a node.
 pub struct Access {
-    /// `None` with `--insecure`.
+    /// The node's certificates; `None` with `--insecure`.
     credentials: Option<Credentials>,
     rules_file: PathBuf,
     /// Whether `--hba-file` was given. Otherwise the file is optional.
@@ -154,7 +154,7 @@ impl Access {
         }
     }
 
-    /// `None` before the node serves SQL and after it has drained.
+    /// The running gateway; `None` before the node serves SQL and after it has drained.
     pub fn gateway(&self) -> Option<Arc<Gateway>> {
         self.gateway.lock().upgrade()
     }

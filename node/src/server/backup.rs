@@ -84,7 +84,8 @@ impl Service for Reports {
     }
 }
 
-/// Finds a bad URL, key file or missing credentials before the data directory is touched.
+/// Fails if the archive's URL or key file is invalid, or its credentials are missing. Called before
+/// the data directory is touched.
 pub fn check_options(options: &StartOptions, role: Role) -> Result<(), Exit> {
     let change = options.backup.change()?;
     if role.serves_sql() {
@@ -142,8 +143,8 @@ pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     write_json(&server.directory.file(LAST_OPTIONS), &SettingsChange::default())
 }
 
-/// Applies the options that have changed since the last start, so that a restart does not undo
-/// `quorate cluster set`.
+/// Applies only those `--archive` options that have changed since the last start, so that a restart
+/// does not undo `quorate cluster set`.
 pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
     let Server { options, directory, status, .. } = server;
     if !directory.identity.role.serves_sql() {

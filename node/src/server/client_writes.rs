@@ -13,7 +13,8 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 
 #[derive(Default)]
 pub struct ClientWrites {
-    /// False during catalog bootstrap, whose session does not count as a client.
+    /// Whether commits may come from clients. False while the catalog is bootstrapped, because the
+    /// commits of that internal session are not client writes.
     has_clients: AtomicBool,
     is_allowed: OnceLock<bool>,
 }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_write_and_forbid_are_mutually_exclusive() {
+    fn first_client_write_and_abandoning_a_new_cluster_exclude_each_other() {
         let (written, unused) = (ClientWrites::default(), ClientWrites::default());
         for writes in [&written, &unused] {
             assert!(writes.admit(), "the catalog is initialized");

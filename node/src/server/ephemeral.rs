@@ -9,13 +9,14 @@ use membership::{ChangeError, Command, Member};
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Non-voters never count towards the required voters or replicas, so they may leave a degraded
-/// cluster.
+/// Decommissions non-voting nodes with `force`, so that they can leave even a degraded cluster.
+/// That is safe, because non-voters never count towards the required voters or replicas.
 async fn decommission(member: &Member, nodes: Vec<u32>) -> Result<(), ChangeError> {
     member.changes().execute(&Command::Decommission { nodes, force: true }).await.map(drop)
 }
 
-/// Returns whether the node has left.
+/// Tries to remove this node from its cluster, for at most `LEAVE_TIMEOUT`. Returns whether it has
+/// left.
 pub async fn leave(member: &Member) -> bool {
     let leaving = async {
         while !member.is_removed() && !member.try_leave().await {

@@ -140,7 +140,8 @@ pub async fn open_directory(
     Ok((directory, admission))
 }
 
-/// Returns `None` for an existing member, and for a node that is to create the cluster.
+/// Asks to join a cluster if the data directory is new. Returns `None` for an existing member, and
+/// for a node that is to create the cluster.
 async fn join_if_new(
     options: &StartOptions,
     request: &JoinRequest,

@@ -15,8 +15,8 @@ use crate::cli::StartOptions;
 use crate::cli::address::{ListenAddress, with_port};
 
 pub struct Listeners {
-    /// The read-write endpoint, then the read-only one if there is one. Empty if the role serves no
-    /// SQL.
+    /// The read-write SQL listener, then the read-only one if there is one. Empty if the node's
+    /// role serves no SQL.
     pub sql: Vec<(SqlAddress, TcpListener)>,
     pub http: TcpListener,
     pub nodes: TcpListener,
@@ -53,7 +53,8 @@ impl Listeners {
                 ));
             }
         }
-        // Never widened to all interfaces, because the status routes have no authentication.
+        // Bind exactly the given HTTP address, never all interfaces, because the status routes have
+        // no authentication.
         let http = bind(options.http_addr.exactly("--http-addr"), "--http-addr").await?;
         let nodes = bind(socket(&options.node_addr), "--node-addr").await?;
         let listeners = Listeners { sql, http, nodes };

@@ -1,4 +1,5 @@
-//! Connects the export of lost commits to the SQL layer, which describes them.
+//! Connects the export of the commits that a failover lost to the SQL layer, which describes them
+//! as JSON and SQL.
 
 use std::io::Write;
 use std::path::Path;

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn default_budget_grows_for_large_caches() {
+    fn default_memory_budget_grows_for_large_caches() {
         const GB: u64 = 1_000_000_000;
         assert_eq!(default_node_bytes(10 * GB, GB), 6 * GB);
         assert_eq!(default_node_bytes(10 * GB, 7 * GB), 7 * GB + WORKING_BYTES);

@@ -18,9 +18,11 @@ use crate::sql::processors::Isolation;
 
 /// Descriptors for listeners, logs, locks and the journal.
 const FIXED_FILES: usize = 48;
-/// Each core has a connection thread with its own event loop.
+/// The file descriptors reserved per core, because each core has a connection thread with its own
+/// event loop.
 const FILES_PER_CORE: usize = 4;
-/// The node does not start with fewer descriptors than this left to divide.
+/// The minimum number of file descriptors that must remain after the fixed reservations. With
+/// fewer, the node does not start.
 const MINIMUM_SHARED_FILES: usize = 64;
 /// An HTTP connection is closed after this long without a response, to free its slot.
 const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +37,8 @@ pub struct FileBudget {
 }
 
 impl FileBudget {
-    /// Raises the soft limit to the hard limit and divides it.
+    /// Raises the soft limit on open files to the hard limit, and divides the descriptors among
+    /// sessions, HTTP and storage.
     pub fn claim(max_connections: usize, isolation: Isolation) -> Result<FileBudget, Exit> {
         if let Err(error) = query_processor::process::host::raise_file_limit() {
             tracing::warn!(%error, "could not raise the open-file limit");
@@ -68,7 +71,7 @@ impl FileBudget {
         let per_session = if isolation == Isolation::Process { 3 } else { 1 };
         let storage_files = (files / 8).clamp(10, 900);
         let http_connections = (files / 16).min(1_024);
-        // For connections to other nodes, compactions and spill files.
+        // Keep some descriptors for connections to other nodes, compactions and spill files.
         let reserve = (files / 4).min(4_096);
         let clients = files - storage_files - http_connections - reserve;
         let sessions = ((clients - clients / 8) / per_session).min(max_connections);
@@ -151,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_budget_leaves_a_reserve_at_every_limit() {
+    fn file_descriptor_budget_leaves_a_reserve_at_every_open_file_limit() {
         for files in (MINIMUM_SHARED_FILES..50_000).chain([usize::MAX]) {
             for (isolation, per_session) in [(Isolation::Thread, 1), (Isolation::Process, 3)] {
                 let budget = FileBudget::divide(files, 10_000, isolation);

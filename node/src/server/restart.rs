@@ -35,9 +35,9 @@ pub fn restore_process_name() {
     }
 }
 
-/// Reaps the query processors from before an `exec`, which kills them along with the threads that
-/// would have waited for them. Must run before any child is started, or it could take that child's
-/// exit status.
+/// Reaps the query processor processes from before a restart by `exec`. The `exec` kills them, and
+/// also ends the threads that would have waited for them. Must run before any new child is started,
+/// or it could consume that child's exit status.
 pub fn reap_inherited_children() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }

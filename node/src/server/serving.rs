@@ -194,7 +194,8 @@ pub async fn serve(
     Ok(Ended::Stopped)
 }
 
-/// Keeps accepting clients until the endpoints have noticed that the node is not ready.
+/// Keeps accepting clients until the `quorate endpoint` proxies have noticed that this node is not
+/// ready, and have stopped sending it connections.
 async fn until_rerouted(gateway: &Gateway) {
     if crate::http::replication::is_polled() {
         let rerouted = gateway.until_no_new_connections(REROUTED_AFTER);

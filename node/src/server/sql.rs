@@ -52,7 +52,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
 fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let spill_directory = directory.file("spill");
-    // Spill files left by a crash belong to statements that no longer exist.
+    // Delete the spill files left by a crash: the statements that wrote them no longer exist.
     let _ = std::fs::remove_dir_all(&spill_directory);
     std::fs::create_dir_all(&spill_directory)
         .map_err(|error| exit::from_io(&spill_directory, "create", &error))?;
@@ -111,7 +111,8 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     Ok(services)
 }
 
-/// The gateway is opened again each time the node is undrained.
+/// Starts a gateway on the SQL listeners. Called at startup, and again each time the node is
+/// undrained.
 fn open_gateway(
     options: &StartOptions,
     files: FileBudget,

@@ -26,7 +26,7 @@ use crate::cli::StartOptions;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";
-/// Stores the last `--standby-of` that passed the checks.
+/// The file that stores the last `--standby-of` value that passed the startup checks.
 const ACCEPTED_UPSTREAM: &str = "standby-of.json";
 
 fn seed_archive(
@@ -106,7 +106,8 @@ pub async fn new_identity(
     Ok(Identity {
         node_id,
         standby_of: Some(primary.global_id),
-        // A newer standby must not write formats that the primary cannot follow after a switchover.
+        // If the primary is at an older cluster version, keep the standby at that version. After a
+        // switchover, the former primary must be able to read what this cluster writes.
         hold_version: primary.version < ClusterVersion::LATEST,
         ..Identity::at_version(&config, primary.version)
     })
@@ -158,8 +159,8 @@ fn failed(error: replication::Error) -> Exit {
     Exit::failure(format!("could not start replication: {error}"))
 }
 
-/// Initializes replication, and waits until a standby has its initial copy of the rows. Returns the
-/// number of that seeding run, to be passed to [`until_reseeded`].
+/// Initializes replication, and waits until a standby has its initial copy of the rows. Returns a
+/// number that identifies this seeding, which [`until_reseeded`] needs to detect a later one.
 pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let replication = &status.replication;
@@ -198,8 +199,8 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Resolves if `--standby-of` was changed to name a cluster of another global database than the
-/// data directory's.
+/// Completes with an error if `--standby-of` now names a cluster of a different global database
+/// than the one that this data directory belongs to. Otherwise it never completes.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,
@@ -207,9 +208,10 @@ pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     }
 }
 
-/// Fails if a new address in `--standby-of` belongs to another global database. Addresses that were
-/// accepted earlier are not checked again: another database there means that the primary has lost
-/// its data or was replaced. This cluster may then have the only copy, so it keeps serving.
+/// Fails if a new address in `--standby-of` belongs to a different global database. Addresses that
+/// were accepted earlier are not checked again. If a different global database answers at one of
+/// those, the primary has lost its data or was replaced; this cluster may then have the only copy,
+/// so it keeps serving.
 async fn check_upstream(server: &Server) -> Result<(), Exit> {
     let (addresses, replication) =
         (upstream(&server.options, &server.directory), &server.status.replication);
@@ -228,8 +230,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
         if !new.is_empty() {
             let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
             let own = replication.status();
-            // Skip the check if this cluster has been promoted to primary, because another database
-            // may now have the old primary's address.
+            // Skip the check if this cluster has been promoted to primary, because an unrelated
+            // cluster may now have the old primary's address.
             if own.global_id != primary.global_id.to_string()
                 && own.role != topology::ClusterRole::Primary
             {

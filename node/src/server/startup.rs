@@ -28,7 +28,8 @@ use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase, token};
 
 impl Server {
-    /// Returns `None` if the node is stopped while it joins or resyncs.
+    /// Opens the node's listeners, data directory and components. Returns `None` if a stop signal
+    /// arrives while the node joins a cluster or copies its rows.
     pub(super) async fn open(
         options: StartOptions,
         stops: &mut StopSignals,
@@ -224,7 +225,8 @@ fn system_platform(
 ) -> Arc<dyn Platform> {
     let disk = DiskOptions {
         cache_bytes: options.cache,
-        // Three memtables are in memory under steady writes, and more during a long compaction.
+        // Give each memtable an eighth of the cache size, within bounds. Several are in memory at
+        // once: three under steady writes, and more during a long compaction.
         memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
         reserve_bytes: options.disk_reserve / 2,
         open_files: files.storage_files,

@@ -1,4 +1,5 @@
-//! The thresholds that the node passes to its roles as configuration, for `--tiny-thresholds`.
+//! Applies `--tiny-thresholds`, an option for tests, to the limits that the node passes to its
+//! roles as configuration.
 
 use membership::hooks::Hooks;
 use protocol::threshold::Threshold;

@@ -12,7 +12,8 @@ use query_processor::Services;
 use query_processor::jobs::bootstrap::{initialize, is_initialized};
 use query_processor::jobs::restored;
 
-/// Letters and digits that are not mistaken for each other.
+/// The characters of a generated password: letters and digits that are not easily mistaken for each
+/// other.
 const ALPHABET: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const PASSWORD_LENGTH: usize = 24;
 
@@ -77,8 +78,8 @@ pub fn store_password(directory: &DataDirectory, password: &str) -> Result<(), E
     if path.exists() { Ok(()) } else { write_private(&path, format!("{password}\n").as_bytes()) }
 }
 
-/// Reads the password from the data directory, or generates and stores one. An interrupted first
-/// start therefore keeps it.
+/// Reads the admin password from the data directory, or generates and stores one. So the password
+/// stays the same if the first start is interrupted and repeated.
 fn password(directory: &DataDirectory) -> Result<String, Exit> {
     let path = directory.file(PASSWORD_FILE);
     if let Ok(text) = std::fs::read_to_string(&path)

@@ -31,12 +31,13 @@ use transport::{Caller, Class, Route, Service};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
-/// A commit with this many writes, or bytes of values, is large.
+/// A commit is subject to flow control if it has at least `LARGE_WRITES` writes or `LARGE_BYTES`
+/// bytes of values.
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
-/// Resolves when the other nodes have caught up or timed out. True if one of them is still
-/// congested.
+/// A pending request to the other nodes to catch up. It resolves when all have caught up or timed
+/// out, to true if one of them is still behind with compaction.
 type Probe = Shared<BoxFuture<'static, bool>>;
 
 pub struct FlowControl {
@@ -48,7 +49,8 @@ pub struct FlowControl {
 }
 
 impl FlowControl {
-    /// Also registers the service that answers other nodes' probes.
+    /// Wraps `commits` in flow control, and registers the RPC service through which other nodes
+    /// wait for this node's storage to catch up.
     pub fn new(
         commits: Arc<dyn Commit>,
         member: &Member,
@@ -60,9 +62,10 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// Returns the probe that a commit must wait for, if any. That is the last probe if it is still
-    /// unanswered after `PROBE_INTERVAL`, or a new probe if the last one found congestion. Also
-    /// sends the periodic probe when it is due.
+    /// Returns the *probe*, a request to the other nodes to catch up, that a large commit must wait
+    /// for, if any. That is the last probe if it is still unanswered after `PROBE_INTERVAL`, or a
+    /// new probe if the last one found a node behind with compaction. Also sends the periodic probe
+    /// when it is due.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {
@@ -104,8 +107,8 @@ impl FlowControl {
     }
 }
 
-/// Waits for `tau` and for compaction, up to [`WAIT_MAX`]. Returns whether storage is still
-/// congested.
+/// Waits until storage has applied `tau` and is no longer behind with compaction (*congested*), for
+/// at most [`WAIT_MAX`]. Returns whether it is still congested.
 async fn settle(storage: &Storage, tau: Timestamp) -> bool {
     let settled = async {
         // Fails only if the node is stopping, which needs no wait.

@@ -21,11 +21,12 @@ use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after a transfer a stalled disk may recover before this node's sessions lose their
-/// locks.
+/// How long this node's stalled disk is given to recover after a leader transfer, before the locks
+/// of this node's sessions are released.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
-/// Every node has a lock table, because any voter may lead a journal.
+/// Starts this node's lock table, and returns the router for lock requests. Every node has a lock
+/// table, because any voter may lead a journal.
 pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc<dyn Router> {
     let server = Server::start(member.clock().clone(), lease);
     let cluster = Cluster {
@@ -57,13 +58,14 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes of cluster version 1 have no lock table.
+    /// Whether other nodes have lock tables too. Nodes have none under cluster version 1.
     fn has_other_tables(&self) -> bool {
         self.membership.is_multi_node() && self.membership.version().allows(ClusterVersion::V2)
     }
 
-    /// Whether the node failed both the last request and the last heartbeat. One that has restarted
-    /// can lead before this node's next heartbeat, so a leader is always tried.
+    /// Whether a node should be skipped as down: both the last request and the last heartbeat to it
+    /// failed, and it leads no journal. A leader is always tried, because a restarted node can be
+    /// elected before this node's next heartbeat reaches it.
     fn is_down(&self, node: u32) -> bool {
         let has_failed = self.failed.lock().contains(&node);
         let leads = |shard: ShardId| self.journals.leader(JournalId(shard.0)) == Some(node.into());

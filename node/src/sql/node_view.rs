@@ -19,7 +19,7 @@ use crate::server::access::Access;
 
 /// The rows read per batch when a table's size is estimated.
 const SAMPLED_ROWS: usize = 1_000;
-/// The limit on rows read for that estimate.
+/// The maximum number of rows that are read to estimate a table's size.
 const COUNTED_ROWS: usize = 200_000;
 
 /// The node as its query processors see it.
@@ -36,7 +36,7 @@ pub struct View {
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub locks: Arc<dyn locks::Router>,
-    /// A random number that identifies this run of the process.
+    /// A random number that differs each time the node's process starts.
     pub start: u64,
 }
 
@@ -145,7 +145,7 @@ impl View {
     }
 }
 
-/// Node ids, shard ids, epochs and sizes all fit a `bigint`.
+/// Converts to `bigint`. Node ids, shard ids, epochs and sizes all fit.
 fn number(number: u64) -> Datum {
     Datum::Int8(number.cast_signed())
 }

@@ -23,7 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// It keeps a dead node from slowing down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Lets this node send requests and answer them.
+/// Enables requests between the nodes that serve SQL, such as listing or cancelling sessions: sets
+/// up this node's client and server for them.
 pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Services>) {
     let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
     let (journals, shards) = (member.journals().clone(), member.shards());

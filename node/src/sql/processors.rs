@@ -38,12 +38,14 @@ pub enum Isolation {
 /// The node's query processors.
 pub struct Processors {
     pub fleet: Arc<Fleet>,
-    /// `None` if they run in the node's process.
+    /// The launcher of the child processes; `None` if the query processors run inside the node's
+    /// process.
     host: Option<Arc<Host>>,
 }
 
 impl Processors {
-    /// Returns when the first query processor is ready.
+    /// Starts the background jobs and the query processors. Returns when the first query processor
+    /// is ready.
     pub async fn start(
         options: &StartOptions,
         services: &Arc<Services>,
@@ -74,7 +76,8 @@ impl Processors {
         };
         let (least, most) = (options.qp_min as usize, options.qp_max as usize);
         let size = match options.qp_isolation {
-            // Query processors in one process would fail together, so a second one adds nothing.
+            // Reject several query processors in thread mode. They would all fail together with the
+            // node's process, so a second one adds nothing.
             Isolation::Thread if most.max(least) > 1 => {
                 let message = "--qp-min and --qp-max require --qp-isolation process";
                 return Err(Exit::new(Code::Usage, message));

@@ -21,7 +21,8 @@ pub fn object(constraint: &str, table: &str) -> String {
     format!("constraint {} on {table}", quote_identifier(constraint))
 }
 
-/// `None` if the constraint holds. Otherwise the details of the violation, which may be empty.
+/// The result of checking one constraint: `None` if it holds, and otherwise the details of the
+/// violation, which may be empty.
 type Violation = Option<String>;
 
 pub fn check(table: &Table<'_>, key: &Bytes, row: &Row, reporter: &mut Reporter) -> SqlResult<()> {

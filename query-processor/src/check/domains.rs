@@ -20,7 +20,8 @@ use crate::execution::expressions;
 /// Checks the values of one table, and caches the domain constraints that it has bound.
 #[derive(Default)]
 pub struct DomainCheck {
-    /// Keyed by domain and constraint text, because DDL may change the text between two snapshots.
+    /// A cache of bound domain constraints. The key includes the constraint's text, because DDL may
+    /// change it between two snapshots of the check.
     bound: HashMap<(Oid, String), Expr>,
 }
 

@@ -25,17 +25,19 @@ use crate::check::{ProblemKind, Reporter, is_operational, qualified};
 
 const BUCKETS: usize = 4_096;
 
-/// The state of one comparison.
+/// The state of the comparison of one index with the rows of its table.
 pub struct IndexCheck {
     position: usize,
     object: String,
     reindex: String,
     first_key: Bytes,
     hasher: RandomState,
-    /// Hashes of the expected entries minus those of the stored ones.
+    /// For each bucket of index keys, the sum of the hashes of the expected entries minus those of
+    /// the stored entries. Zero means that they match.
     sums: Vec<u64>,
     is_vector: bool,
-    /// A cache of a vector index's generations of lists, with the index state that they belong to.
+    /// For a vector index, a cache of its sets of centroids (*generations*), with the value of the
+    /// index's state row for which they were read.
     generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
@@ -58,7 +60,8 @@ impl IndexCheck {
             position,
             object: format!("index {name}"),
             reindex: format!("REINDEX INDEX {name}"),
-            // A vector index stores its centroids before its entries.
+            // Start the scan of a vector index at its first entry, to skip the centroids stored
+            // before the entries.
             first_key: match index.is_vector() {
                 true => list_prefix(&start, 0),
                 false => Bytes::copy_from_slice(&start),
@@ -107,7 +110,8 @@ impl IndexCheck {
         self.is_vector && is_background_key(&entry.key)
     }
 
-    /// Discards the fingerprint: every entry will be looked up.
+    /// Marks every bucket of hash sums as mismatched, so that every index entry is looked up
+    /// individually.
     pub fn suspect_all(&mut self) {
         self.sums.fill(1);
     }
@@ -151,7 +155,8 @@ impl IndexCheck {
         Ok(())
     }
 
-    /// Reports a stored entry that is stale or an orphan.
+    /// Looks up the row that an index entry points to, and reports the entry if it is stale or has
+    /// no row. Skips entries in buckets whose hash sums match.
     pub fn look_up_row(
         &self,
         table: &Table<'_>,
@@ -218,8 +223,8 @@ impl IndexCheck {
         Ok(entries)
     }
 
-    /// Whether the background job has moved a vector index entry from the pending list to the
-    /// correct list of a generation.
+    /// Whether a vector index entry is stored in the list of its nearest centroid. Writers add
+    /// entries to a *pending* list, and a background job later moves them.
     fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
         let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
         let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };

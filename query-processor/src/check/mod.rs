@@ -37,11 +37,13 @@ pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Total
 /// The scope and options of a check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// All databases if `None`.
+    /// The database to check; all databases if `None`.
     pub database: Option<String>,
-    /// `name` or `schema.name`, with its partitions. All tables and the catalog if `None`.
+    /// The table to check, with its partitions, as `name` or `schema.name`. If `None`, all tables
+    /// and the catalog are checked.
     pub table: Option<String>,
-    /// A snapshot is replaced at this age, so that it does not block garbage collection.
+    /// The age at which the check replaces its snapshot with a new one, so that it does not block
+    /// garbage collection.
     pub snapshot_age: Duration,
     /// Whether to recreate schemas and roles that are missing but still referenced.
     pub restore_missing: bool,
@@ -133,7 +135,8 @@ fn database_name(catalog: &Catalog) -> &str {
     catalog.own_database().map_or("", |database| &database.name)
 }
 
-/// A schema-qualified, quoted name. A missing schema appears under the name of its placeholder.
+/// A schema-qualified, quoted name. A missing schema is shown with the name that
+/// `--restore-missing` would give it.
 fn qualified(catalog: &Catalog, schema: Oid, name: &str) -> String {
     match catalog.schema(schema) {
         Some(schema) => catalog::qualified(&schema.name, name),

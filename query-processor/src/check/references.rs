@@ -27,7 +27,7 @@ pub enum Reference {
     Relation(Oid),
     Index(Oid),
     Column(Oid, AttributeNumber),
-    /// A dependency whose kind is not stored.
+    /// A dependency on an object of any kind: the descriptor stores only its OID.
     Object(Oid),
 }
 
@@ -97,7 +97,8 @@ pub fn check(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
     Ok(())
 }
 
-/// The descriptors of the database. Roles and databases count as part of `postgres`.
+/// All descriptors of the environment's database. The cluster-wide descriptors of roles and
+/// databases are included only for the database `postgres`.
 pub fn descriptors(environment: &StatementEnvironment) -> SqlResult<Vec<Descriptor>> {
     let catalog = &environment.catalog;
     let tau = environment.transaction.tau_start();
@@ -166,7 +167,8 @@ impl Part {
     }
 }
 
-/// The object itself, then its parts.
+/// Lists the object of `descriptor`, followed by its separately droppable parts such as triggers,
+/// each with the objects that it refers to.
 fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
     use Reference::{Function, Object, Role, Schema, Type};
     let global = |kind, name| Part::new(kind, &quote_identifier(name));
@@ -334,7 +336,8 @@ fn check_stored_sql(
     whole: &Part,
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
-    // Runs as the owner, because planning evaluates constant calls of user functions.
+    // Bind the stored SQL as the relation's owner, because planning executes calls of user
+    // functions that have constant arguments.
     let owner =
         SystemSession::with_role(&environment.services, &environment.catalog, relation.owner)?;
     let tau = environment.transaction.tau_start();

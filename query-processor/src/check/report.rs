@@ -1,4 +1,5 @@
-//! The events of a check, and the aggregation of violations into a bounded list of problems.
+//! The events that `quorate check` sends to its client, and the aggregation of violations into a
+//! bounded list of problems.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ const MAXIMUM_EXAMPLES: usize = 5;
 const MAXIMUM_EXAMPLE_CHARS: usize = 300;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One message to the client. The last one is `Finished` or `Failed`.
+/// One message to the client of `quorate check`. The last message is `Finished` or `Failed`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
@@ -83,7 +84,7 @@ impl ProblemKind {
 /// All violations of one kind in one object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem {
-    /// `None` for the node's storage files.
+    /// The database of the damaged object; `None` for a problem in the node's storage files.
     pub database: Option<String>,
     pub object: String,
     pub kind: ProblemKind,
@@ -144,7 +145,8 @@ impl Reporter {
         }
     }
 
-    /// Rate-limited, so it may be called often.
+    /// Sends a progress event. Calls within `PROGRESS_INTERVAL` of the last event do nothing, so it
+    /// may be called often.
     pub fn progress(&mut self, activity: &str) -> SqlResult<()> {
         if self.last_progress.is_some_and(|last| last.elapsed() < PROGRESS_INTERVAL) {
             return Ok(());

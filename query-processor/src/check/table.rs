@@ -29,12 +29,14 @@ use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::system_session::SystemSession;
 
-/// Small, because one row can be several megabytes.
+/// The number of rows that the check reads at a time. It is small, because one row can be several
+/// megabytes.
 const BATCH_ROWS: usize = 16;
-/// A transaction accumulates the reads of foreign key and exclusion lookups, so it is replaced
-/// after this time.
+/// How long the check uses one transaction before it begins another. A transaction's memory grows,
+/// because it records every foreign key and exclusion lookup.
 const TRANSACTION_TIME: Duration = Duration::from_millis(200);
-/// The limit on attempts to check a table that DDL changes between two snapshots.
+/// The maximum number of attempts to check one table. The check starts over if DDL changes the
+/// table between two of its snapshots.
 const MAXIMUM_ATTEMPTS: usize = 5;
 
 /// Checks the current version of a table. `listed` is its descriptor at the start of the check.
@@ -66,7 +68,8 @@ pub fn check(
             Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
                 reporter.corrupt_storage(&object, error.message());
             }
-            // The snapshot has expired on another node.
+            // Another node no longer keeps the check's snapshot. That is not damage to the table,
+            // so fail the check.
             Err(error) if error.sqlstate() == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
                 return Err(error);
             }
@@ -83,12 +86,12 @@ fn altered(table: &Relation) -> SqlError {
     SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
 }
 
-/// A table in one transaction, which runs as the table's owner and never commits.
+/// A table being checked, within one transaction that runs as the table's owner and never commits.
 pub struct Table<'a> {
     pub environment: &'a StatementEnvironment,
     pub target: &'a Target,
     pub codec: &'a RowCodec,
-    /// Qualified and quoted.
+    /// The table's name, schema-qualified and quoted.
     pub name: &'a str,
 }
 
@@ -142,7 +145,7 @@ struct Scanner<'a> {
     name: String,
     snapshot: Snapshot,
     snapshot_age: Duration,
-    /// Whether the first snapshot has been replaced.
+    /// Whether the scan has replaced its initial snapshot because that snapshot became too old.
     has_new_snapshot: bool,
 }
 
@@ -246,8 +249,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Begins the next transaction. Fails with 40001 if the snapshot was replaced and the table's
-    /// storage, owner or indexes have changed.
+    /// Begins the next transaction of the scan, at a new snapshot if the current one is too old.
+    /// Fails with 40001 if the table's storage, owner or indexes differ in the new snapshot.
     fn begin(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
         let before = &self.relation;
         if self.snapshot.taken.elapsed() >= self.snapshot_age {

@@ -68,7 +68,8 @@ pub fn with_keys(
         select.items.push(SelectItem { expr, alias: None, location });
         tables.push(relation.oid);
     }
-    // The planner rejects the key columns if the query has aggregates.
+    // Check that the query can still be planned with the added `ctid` columns. It cannot if it has
+    // aggregates.
     let fits = !tables.is_empty() && can_be_planned(&Statement::Query(Box::new(query.clone())));
     fits.then_some((query, tables))
 }
@@ -112,7 +113,8 @@ impl CursorPosition {
         CursorPosition { held: true, ..self }
     }
 
-    /// The position on `row`, whose last columns are the keys of `tables`, or on no row.
+    /// The position of a cursor that is on `row`, or on no row if `row` is `None`. The last columns
+    /// of `row` are the hidden row keys, one for each of `tables`.
     pub fn at(
         row: Option<&Row>,
         tables: &[Oid],
@@ -171,7 +173,8 @@ pub fn current_row(
         environment.session.cursor_position(cursor).ok_or_else(|| no_cursor(cursor))?;
     let relation = environment.catalog.relation(table);
     let name = relation.map(|relation| relation.name.clone()).unwrap_or_default();
-    // The current row of a cursor over a partitioned table is in one of the partitions.
+    // The cursor may scan a partitioned ancestor of `table`. Walk up the partition tree to the
+    // table that the cursor names.
     let mut of = table;
     while !cursor_position.tables.iter().any(|(known, _)| *known == of)
         && let Some(partition) =

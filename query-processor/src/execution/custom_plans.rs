@@ -15,7 +15,8 @@ use types::{Datum, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 
-/// Custom plans that are made before they are compared with the generic one.
+/// The number of custom plans that a statement tries before their cost is compared with the generic
+/// plan's.
 const TRIALS: u64 = 5;
 /// The estimated cost of planning a statement is `PLANNING_COST * (relations + 1)`, in the
 /// planner's cost unit.
@@ -30,17 +31,18 @@ pub struct GenericPlan {
     trials: Mutex<Trials>,
 }
 
-/// The custom plans so far.
+/// Statistics about the custom plans that were tried for a statement.
 #[derive(Default)]
 struct Trials {
     count: u64,
     total_cost: f64,
-    /// Some custom plan differed from the generic plan in more than its constants.
+    /// Whether any custom plan differed from the generic plan in more than its constants.
     has_differed: bool,
 }
 
 impl GenericPlan {
-    /// `estimates_epoch` must have been read before planning.
+    /// Wraps a generic plan. `estimates_epoch` must have been read before planning, so that
+    /// statistics that change during planning make the plan stale.
     pub fn new(plan: Statement, estimates_epoch: u64, environment: &StatementEnvironment) -> Self {
         let mode = || environment.planner_setting("plan_cache_mode");
         let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
@@ -51,7 +53,8 @@ impl GenericPlan {
         GenericPlan { plan: Arc::new(plan), estimates_epoch, dependence, trials: Mutex::default() }
     }
 
-    /// Whether the statistics behind the plan are unchanged. A lookup by a unique key uses none.
+    /// Whether the statistics that the plan was based on are unchanged. Always true for a plan that
+    /// uses none, such as a lookup by a unique key.
     pub fn is_current(&self, environment: &StatementEnvironment) -> bool {
         self.plan.is_trivial
             || self.plan.relations.is_empty()
@@ -63,13 +66,15 @@ impl GenericPlan {
         self.dependence.is_none()
     }
 
-    /// Calls `make` for a custom plan if these values justify one.
+    /// Returns a custom plan, built by `make`, if the parameter `values` justify one. `None` means
+    /// that the generic plan should be used.
     pub fn custom_plan(
         &self,
         values: &[Datum],
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
-        // EXPLAIN may have no values.
+        // Use the generic plan if it is final, or if parameter values are missing, as they may be
+        // under EXPLAIN.
         if self.is_final() || values.len() < self.plan.parameters.len() {
             return Ok(None);
         }
@@ -81,7 +86,8 @@ impl GenericPlan {
         let mut custom = match make() {
             Ok(custom) => custom,
             Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
-            // An invalid value is reported by the execution, and only if it is evaluated.
+            // If planning with these values fails, use the generic plan. The executor then reports
+            // an invalid value, and only if it evaluates it.
             Err(_) => return Ok(None),
         };
         custom.root.columns = Arc::clone(&self.plan.root.columns);

@@ -62,16 +62,18 @@ pub struct StatementEnvironment {
     pub(super) caches: StatementCaches,
     pub(super) usage: StatementUsage,
     pub(super) literals: LiteralReader,
-    /// The session's change epoch when this environment was created.
+    /// The session's `change_epoch` when this environment was created. If it differs now, a
+    /// function has changed the catalog or the transaction since.
     change_epoch: u64,
-    /// Set for the query of a cursor, which outlives its statement.
+    /// Set if this environment runs the query of a cursor. It hides the writes that the transaction
+    /// makes after the cursor was opened.
     view: OnceLock<ReadView>,
     /// Set by EXPLAIN ANALYZE: counts the scans of foreign keys and exclusion constraints, which
     /// belong to no plan node.
     constraint_reads: OnceLock<Arc<executor::Reads>>,
 }
 
-/// The inputs of a [`StatementEnvironment`] that come from its transaction block.
+/// The inputs of a [`StatementEnvironment`] that come from the statement's transaction block.
 pub struct StatementScope {
     pub transaction: Arc<Transaction>,
     pub catalog: Arc<Catalog>,
@@ -81,7 +83,8 @@ pub struct StatementScope {
     pub may_flush: bool,
     pub transaction_deadline: Instant,
     pub constraint_timing: Vec<(Oid, bool)>,
-    /// A procedure may end the transaction, because the block is implicit.
+    /// Whether a procedure may COMMIT or ROLLBACK. It may only outside an explicit transaction
+    /// block.
     pub may_commit: bool,
 }
 
@@ -101,7 +104,8 @@ impl StatementEnvironment {
         }
     }
 
-    /// Changes when a table has new statistics or has outgrown its plans.
+    /// A counter that changes when a table gets new statistics, or has grown so much that its
+    /// cached plans should be rebuilt.
     pub fn estimates_epoch(&self) -> u64 {
         let statistics = &self.services.statistics;
         statistics.epoch() + statistics.growth.epoch() + self.session.temporary_growth.epoch()
@@ -220,12 +224,14 @@ impl StatementEnvironment {
         describe_key(&self.catalog, self.session.current_user().0, table, key, &self.formats)
     }
 
-    /// Hides the writes of later statements, for a query that stays open.
+    /// Makes this environment ignore the writes of the transaction's later statements. Used for a
+    /// cursor's query, which stays open while they run.
     pub fn freeze(&self) {
         self.view.get_or_init(|| ReadView::open(&self.transaction));
     }
 
-    /// Hides the writes that `outer` hides, if that is the query of a cursor.
+    /// If `outer` runs the query of a cursor, makes this environment ignore the same writes as
+    /// `outer`: those made after the cursor was opened.
     pub(crate) fn inherit_view(&mut self, outer: &StatementEnvironment) {
         if Arc::ptr_eq(&self.transaction, &outer.transaction) {
             self.view.clone_from(&outer.view);

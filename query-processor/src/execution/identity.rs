@@ -78,7 +78,8 @@ fn denied(setting: &str, name: &str) -> SqlError {
     SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
 }
 
-/// `set_config` for the role, which applies from the next statement on.
+/// Implements `set_config` for `role` and `session_authorization`. The change applies from the next
+/// statement on.
 pub(super) fn set_in_function(
     catalog: &Catalog,
     session: &SessionCell,
@@ -87,7 +88,8 @@ pub(super) fn set_in_function(
     value: &str,
     local: bool,
 ) -> SqlResult<()> {
-    // A function may run as its owner, and must not reach the privileges of the session.
+    // Reject the change in a function that runs as its owner. It must not be able to switch to the
+    // privileges of the session's user.
     if role.is_fixed() {
         let message = format!("cannot set parameter \"{name}\" within security-definer function");
         return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));

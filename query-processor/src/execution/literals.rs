@@ -19,15 +19,17 @@ use crate::execution::environment::times::StatementTimes;
 /// Words in a date or time whose meaning depends on when they are read.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
-/// The literal settings of one plan, and whether its literals depend on the clock.
+/// The settings under which the literals of one plan are parsed, and whether any literal, such as
+/// `'now'`, depends on the clock.
 #[derive(Default)]
 pub struct LiteralReading {
-    /// `None` means the session's current settings.
+    /// The settings under which literals are parsed. `None` means the session's current settings.
     pub settings: Option<Arc<LiteralSettings>>,
     pub may_depend_on_clock: bool,
 }
 
-/// Holds the [`LiteralReading`] of the plan that is being made.
+/// Holds the [`LiteralReading`] of the statement that is being planned: the settings for parsing
+/// its literals.
 #[derive(Default)]
 pub struct LiteralReader(Mutex<LiteralReading>);
 
@@ -86,7 +88,8 @@ pub(super) fn read_statement_literal(
             LiteralDateOrder::DayMonthYear => DateOrder::DayMonthYear,
             LiteralDateOrder::YearMonthDay => DateOrder::YearMonthDay,
         },
-        // The other styles differ only in output.
+        // Only `sql_standard` changes how intervals are parsed. The other values of `IntervalStyle`
+        // affect only output.
         interval_format: match settings.sql_standard_intervals {
             true => IntervalFormat::SqlStandard,
             false => IntervalFormat::Postgres,

@@ -26,8 +26,9 @@ use crate::execution::routines::session_requests;
 use crate::services::Services;
 use crate::transaction::Transaction;
 
-/// Tracks whether the transaction's catalog may be replaced. The catalog is *pinned* while a
-/// running statement may use its relations, which is assumed by default.
+/// Tracks whether the transaction's catalog may be replaced by a newer one. The catalog is
+/// *pinned*, and must not be replaced, while a running statement may use its relations. It is
+/// pinned by default.
 #[derive(Default)]
 pub struct CatalogPin {
     is_free: AtomicBool,
@@ -42,7 +43,7 @@ impl CatalogPin {
         self.is_free.load(Ordering::Relaxed)
     }
 
-    /// The pin for a function that the statement calls.
+    /// A copy of this pin's current state, for a function that the statement calls.
     pub fn inherited(&self) -> CatalogPin {
         CatalogPin { is_free: AtomicBool::new(self.is_free()) }
     }
@@ -78,8 +79,9 @@ pub fn stale_schema() -> SqlError {
     .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
 }
 
-/// Catches up with the lock horizon, keeping the catalog. Returns `false` if this database's schema
-/// has changed. May block.
+/// Makes the transaction's next statement see the commits of the earlier holders of its advisory
+/// locks, without changing its catalog. Returns `false` if this database's schema has changed
+/// meanwhile. May block.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -91,8 +93,9 @@ pub fn catch_up(
         let checked = transaction.lock_horizon.beyond(snapshot);
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
-            // The catalog has changed. Continue if this database's own objects are the same, but do
-            // not move the snapshot, because roles may have changed.
+            // The catalog has changed. Continue if this database's own descriptors are unchanged.
+            // Do not move the snapshot in that case, because cluster-wide objects such as roles may
+            // have changed.
             let schema_at = |tau| services.own_descriptors(catalog.database, tau);
             if schema_at(since)? != schema_at(horizon)? {
                 return Ok(false);
@@ -105,8 +108,9 @@ pub fn catch_up(
     Ok(true)
 }
 
-/// Moves the snapshot past DDL and returns the new catalog; `None` if the transaction depends on
-/// the old one. May block.
+/// Moves the transaction's snapshot forward to `horizon`, past another transaction's DDL, and
+/// returns the new catalog. Returns `None` if the transaction has written, or if a definition or
+/// row that it has read has changed. May block.
 pub fn move_past_ddl(
     services: &Services,
     transaction: &Transaction,
@@ -132,9 +136,9 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
         > transaction.tau_start()
 }
 
-/// Under READ COMMITTED, asks the session to load a newer catalog, and returns whether it did.
-/// Unless `is_needed`, it asks only if no running statement uses relations, because such a
-/// statement could not be restarted afterwards.
+/// Under READ COMMITTED, asks the session to load a newer catalog for a function's next statement,
+/// and returns whether it did. Unless `is_needed` is set, the catalog is kept while an enclosing
+/// statement uses relations, because that statement could not be restarted afterwards.
 pub fn follow_catalog_in_function(
     environment: &StatementEnvironment,
     is_needed: bool,
@@ -152,7 +156,8 @@ pub fn follow_catalog_in_function(
     Ok(follows)
 }
 
-/// Catches up with advisory locks before a statement of a volatile function.
+/// Before a statement of a volatile function, makes the commits of the earlier holders of the
+/// transaction's advisory locks visible.
 pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.transaction.is_read_committed() {
         return follow_catalog_in_function(environment, false).map(drop);
@@ -163,7 +168,7 @@ pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()>
     if environment.catalog_pin.is_free()
         && may_cross_ddl(&environment.services, &environment.transaction)
     {
-        // Only the session can replace the catalog.
+        // Ask the session to catch up, because a function cannot replace the catalog itself.
         return session_requests::send(environment, session_requests::Operation::CatchUp).map(drop);
     }
     catch_up(&environment.services, &environment.transaction, &environment.catalog)?

@@ -27,7 +27,7 @@ pub struct Prepared {
     pub text: Arc<str>,
     /// The statement's index in `text`, which may hold several.
     pub position: usize,
-    /// `None` is the empty statement.
+    /// The parsed statement; `None` for an empty query string.
     pub statement: Option<Arc<Statement>>,
     /// The parameter types that the client specified; 0 is unspecified.
     pub given_types: Vec<Oid>,
@@ -42,7 +42,7 @@ pub struct Prepared {
     /// Whether the last execution was short enough to run on the connection's thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
-    /// Plan for a fast start, as for a cursor.
+    /// Whether to plan for a fast first row, as for a cursor.
     pub is_cursor: bool,
     plan: Mutex<Option<CachedPlan>>,
     /// Set if parsing the same text again might infer different parameter types or give its
@@ -58,7 +58,8 @@ pub struct Prepared {
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {
-    /// Weak: an idle session keeps no old catalog alive.
+    /// The catalog that the plan was made for. The reference is weak, so that an idle session keeps
+    /// no old catalog alive.
     catalog: Weak<Catalog>,
     settings_epoch: u64,
     role: Oid,
@@ -120,7 +121,7 @@ impl Prepared {
         }
     }
 
-    /// For a statement of a simple query, which has no parameters.
+    /// Marks the statement as coming from the simple query protocol, which has no parameters.
     pub fn without_parameters(mut self) -> Prepared {
         self.without_parameters = true;
         self
@@ -180,7 +181,8 @@ impl Prepared {
         Ok(plan)
     }
 
-    /// As [`Prepared::plan_for`], for an execution that is counted already.
+    /// Like [`Prepared::plan_for`], but does not count the execution in the generic and custom plan
+    /// counters. For an execution that is planned a second time.
     pub fn plan_again_for(
         &self,
         values: &[Datum],
@@ -222,7 +224,8 @@ impl Prepared {
         Ok(generic)
     }
 
-    /// Plans the statement for `values`, or generically if there are none.
+    /// Plans the statement for the parameter `values`, or makes a generic plan if `values` is
+    /// empty.
     fn make_plan(
         &self,
         values: &[Datum],
@@ -273,8 +276,8 @@ fn plan_with(
     Ok(planned)
 }
 
-/// `pg_dump` restricts access to views, so that a table replaced by a view cannot run code as the
-/// dumping role.
+/// Enforces `restrict_nonsystem_relation_kind` for views. `pg_dump` sets it, so that a table
+/// replaced by a view cannot run code as the dumping role.
 fn check_view_access(
     plan: &planner::plan::Statement,
     environment: &StatementEnvironment,
@@ -297,7 +300,7 @@ fn check_view_access(
 
 /// Whether the statement goes through the planner, as opposed to being a utility statement.
 pub fn is_planned(statement: &Statement) -> bool {
-    // SELECT INTO is DDL.
+    // SELECT INTO parses as a query, but counts as DDL.
     !ddl::is_ddl(statement)
         && matches!(
             statement,

@@ -14,8 +14,9 @@ use crate::execution::privileges::superseded::check_superseded;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
-/// Asks the session to refresh privileges before a statement of a volatile function, unless a
-/// running statement depends on the catalog.
+/// Before a statement of a volatile function, asks the session to reload privileges if another
+/// transaction has changed them. Does nothing while a running statement depends on the current
+/// catalog.
 pub fn follow_access_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.catalog_pin.is_free()
         && environment.services.has_newer_access(&environment.catalog)
@@ -86,8 +87,8 @@ fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
     ))
 }
 
-/// Checks the privileges of `role` itself, even if the relation is read through another role's
-/// view.
+/// Checks that `role` has the privilege for this use of a relation. `role` is checked as given,
+/// even if the relation is reached through another role's view.
 fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let privilege = match used.access {
         Access::Select => 'r',

@@ -44,8 +44,8 @@ fn with_restarted<T>(
     })
 }
 
-/// The newest definition of the sequence, even if it is later than the snapshot, because the
-/// shared counter follows it.
+/// The newest definition of the sequence, even if it was committed after the snapshot. The
+/// sequence's counter is not transactional, and already follows that definition.
 fn newest_definition(
     services: &Services,
     catalog: &Catalog,
@@ -61,8 +61,8 @@ fn newest_definition(
     let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
         return Ok(known.clone());
     };
-    // After TRUNCATE … RESTART IDENTITY, new values would collide with rows that this snapshot
-    // still sees.
+    // Fail if the sequence's table was truncated since the snapshot. After TRUNCATE … RESTART
+    // IDENTITY, new values would collide with rows that this snapshot still sees.
     let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
     if let Some((table, _)) = known.owned_by
         && rows(&present, table) != rows(catalog, table)
@@ -98,7 +98,8 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
         } else {
             services.shared.sequences.next_value(services, oid, name, &newest)?
         };
-        // A TRUNCATE may have committed while a block was being reserved.
+        // Check the definition again: a TRUNCATE … RESTART IDENTITY may have committed while a
+        // block of sequence values was being reserved.
         newest_definition(&environment.services, &environment.catalog, oid, definition)
             .map(|_| value)
     })
@@ -127,8 +128,9 @@ pub fn set_sequence_value(
             newest_definition(&environment.services, &environment.catalog, oid, definition)?,
         );
         services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
-        // Wait until the other nodes have applied the sequence's new epoch. A transaction that is
-        // already open there takes no new snapshot, so nothing else would make it see the `setval`.
+        // Wait until the other nodes have applied the commit of this `setval`. A transaction that
+        // is already open on another node takes no new snapshot, so nothing else would make it see
+        // the new value.
         ask_cluster(environment, Request::CatchUp(services.storage.changed_at())).map(drop)
     })
 }

@@ -44,13 +44,15 @@ struct Inner {
     cursor_positions: BTreeMap<String, CursorPosition>,
     /// The values last sent in ParameterStatus messages.
     reported: BTreeMap<&'static str, String>,
-    /// The settings epoch when `reported` was last updated.
+    /// The `settings_epoch` when `reported` was last updated. While the epoch is unchanged, no
+    /// setting has changed.
     reported_epoch: Option<u64>,
     resolved_role: Option<ResolvedRole>,
-    /// The planner's cost parameters, cached for one settings epoch.
+    /// The cached cost parameters of the planner, with the `settings_epoch` at which they were
+    /// read.
     cost_settings: Option<(u64, cost::Settings)>,
-    /// The number of catalog or transaction changes made by functions, and the latest one in this
-    /// transaction.
+    /// How many times functions have changed the session's catalog or transaction, and the latest
+    /// such change in the current transaction.
     changed: (u64, Option<FunctionChange>),
 }
 
@@ -63,7 +65,7 @@ pub struct CurrentRole {
     pub search_path: Arc<[Oid]>,
 }
 
-/// A cached [`CurrentRole`], valid for one settings epoch and one catalog.
+/// A cached [`CurrentRole`], valid until a setting or the catalog changes.
 struct ResolvedRole {
     epoch: u64,
     catalog: Weak<Catalog>,
@@ -84,7 +86,7 @@ struct Undo {
 }
 
 impl Inner {
-    /// Returns the previous value.
+    /// Applies `assignment`, and returns the assignment that restores the previous value.
     fn assign(&mut self, assignment: Assignment) -> Assignment {
         match assignment {
             Assignment::Setting(name, value) => {
@@ -105,7 +107,7 @@ impl Inner {
     }
 }
 
-/// Shared between the connection's task and the thread that runs a statement.
+/// The session state that the connection's task shares with the thread that runs a statement.
 pub struct SessionCell {
     database: String,
     mailbox: Arc<Mailbox>,
@@ -246,7 +248,8 @@ impl SessionCell {
         self.xid.lock().take()
     }
 
-    /// Called between transactions only.
+    /// Updates the settings that show whether the cluster is a standby. Must be called between
+    /// transactions.
     pub fn set_standby(&self, is_standby: bool) {
         self.inner.lock().settings.set_standby(is_standby);
     }
@@ -381,12 +384,14 @@ impl SessionCell {
         inner.changed.1 = Some(changed);
     }
 
-    /// How often statements of functions have changed the catalog or the transaction.
+    /// The number of times that statements inside functions have changed the session's catalog or
+    /// transaction, for example by DDL or COMMIT.
     pub fn change_epoch(&self) -> u64 {
         self.inner.lock().changed.0
     }
 
-    /// [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`].
+    /// Returns [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`], read under one
+    /// lock.
     pub fn epochs(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.changed.0, inner.settings.epoch())
@@ -448,7 +453,8 @@ impl SessionCell {
         self.inner.lock().sequence_values.get(&sequence).copied()
     }
 
-    /// The current change count, and the sequence values if that count differs from `changes`.
+    /// Returns the number of changes to the session's `currval` and `lastval` state so far. Also
+    /// returns that state if the number differs from `changes`, the one that the caller saw last.
     pub fn sequences_since(&self, changes: u64) -> (u64, Option<SequenceValues>) {
         let inner = self.inner.lock();
         let changed = inner.sequence_changes != changes;

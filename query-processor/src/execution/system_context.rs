@@ -47,7 +47,8 @@ fn lock_request(environment: &StatementEnvironment, key: AdvisoryKey, mode: Mode
     LockRequest { process_id, database, key, mode }
 }
 
-/// Calls `take` with a waiter that honours `lock_timeout` and interrupts.
+/// Calls `take`, which acquires an advisory lock, with a `Waiter` that ends the wait on
+/// `lock_timeout` or when the statement is interrupted.
 pub fn with_waiter<T>(
     environment: &StatementEnvironment,
     take: impl FnOnce(Waiter<'_>) -> SqlResult<T>,
@@ -179,7 +180,7 @@ impl SystemContext for StatementEnvironment {
                     let message = "lastval is not yet defined in this session";
                     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 })?;
-                // Called only for its privilege check.
+                // Call `currval` only for its privilege check; the result is ignored.
                 catalog::call_function(
                     &self.catalog,
                     self,

@@ -35,12 +35,14 @@ struct Inner {
     descriptors: Vec<Descriptor>,
     /// The last shared catalog, and the cached result of overlaying `descriptors` on it.
     complete: Option<(Weak<Catalog>, Arc<Catalog>)>,
-    /// Counter and increment by sequence and definition generation, so that a rolled-back ALTER
-    /// SEQUENCE finds the earlier counter.
+    /// The counter and increment of each temporary sequence. The key includes the generation of the
+    /// sequence's definition, so that the earlier counter applies again if ALTER SEQUENCE is rolled
+    /// back.
     counters: BTreeMap<(Oid, u64), (Counter, i64)>,
-    /// The encoded form is cached, because the session state is reported after every change.
+    /// The ANALYZE result of each temporary table, with its encoded form. The encoding is cached
+    /// because the session state is reported after every change.
     statistics: HashMap<Oid, (Arc<Analyzed>, Bytes)>,
-    /// How often descriptors, counters or statistics changed.
+    /// The number of changes to the descriptors, counters and statistics so far.
     changes: u64,
 }
 
@@ -97,7 +99,8 @@ impl TemporaryObjects {
         state.temporary = self.inner.lock().state();
     }
 
-    /// The current change count, and the encoded objects if that count differs from `changes`.
+    /// Returns the number of changes to the temporary objects so far. Also returns the encoded
+    /// objects if that number differs from `changes`, the one that the caller saw last.
     pub fn since(&self, changes: u64) -> (u64, Option<TemporaryState>) {
         let inner = self.inner.lock();
         (inner.changes, (inner.changes != changes).then(|| inner.state()))
@@ -186,7 +189,7 @@ impl TemporaryObjects {
         inner.changes += 1;
     }
 
-    /// `last_value` and `is_called`.
+    /// The `last_value` and `is_called` of a temporary sequence.
     pub fn sequence_state(&self, oid: Oid, definition: &Sequence) -> (i64, bool) {
         self.inner.lock().counter(oid, definition).shown(definition)
     }

@@ -24,7 +24,7 @@ pub fn check_read_only(plan: &planner::plan::Statement) -> SqlResult<()> {
         StatementKind::Delete => "DELETE",
         StatementKind::Merge => "MERGE",
         StatementKind::Select if written => "SELECT",
-        // A procedure's writes are rejected when it attempts them.
+        // Allow CALL: the procedure's writes are rejected when it attempts them.
         StatementKind::Select | StatementKind::Call => return Ok(()),
     };
     Err(crate::transaction::read_only_error(word))

@@ -23,7 +23,8 @@ use crate::execution::environment::StatementEnvironment;
 /// read for each statement.
 const MAXIMUM_CACHED: Threshold = Threshold::new(64, 1..=2);
 const MAXIMUM_CACHED_BYTES: usize = 8 << 20;
-/// An `hnsw` index has as many lists as the square root of its rows, up to this limit.
+/// The maximum number of lists (clusters of vectors) in an `hnsw` index. Below it, the number is
+/// the square root of the row count.
 const LISTS_MAX: u64 = 1_000;
 /// The default number of lists of an `ivfflat` index, as in pgvector.
 const DEFAULT_LISTS: usize = 100;
@@ -40,8 +41,8 @@ pub fn lists(
     if let Some(found) = environment.caches.vector_lists(id) {
         return Ok(found);
     }
-    // DDL of this transaction may be rolled back and its index id reused, so it bypasses the node's
-    // cache.
+    // Bypass the node's cache if a function has run DDL in this transaction. That DDL may be rolled
+    // back, and its index id reused.
     let is_cacheable = environment.session.changed().1.is_none();
     let cache = &environment.services.vector_lists;
     let key = (index.oid, index.number);

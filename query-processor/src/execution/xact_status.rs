@@ -36,7 +36,8 @@ pub fn status_of_xid(environment: &StatementEnvironment, xid: Xid) -> SqlResult<
     resolve(environment, xid)
 }
 
-/// `id` is the UUID form of an [`Xid`], or the id of a commit as error 08007 reports it.
+/// The status of the transaction `id`, which is either the UUID form of an [`Xid`], or the id of a
+/// commit as error 08007 reports it.
 pub fn status_of_uuid(environment: &StatementEnvironment, id: Uuid) -> SqlResult<Status> {
     if let Some(xid) = Xid::from_uuid(id) {
         return status_of_xid(environment, xid);
@@ -49,7 +50,7 @@ pub fn status_of_uuid(environment: &StatementEnvironment, id: Uuid) -> SqlResult
     })
 }
 
-/// The status of a transaction of another session, or an earlier one. Blocks.
+/// Determines the status of a transaction other than the session's current one. Blocks the thread.
 fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     let services = &environment.services;
     let snapshot = interruptible::block_on(services, services.fresh_snapshot(Timestamp::ZERO))?;
@@ -57,7 +58,8 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         return Ok(status);
     }
     let now = now(services);
-    // A node of version 1 assigns random ids, keeps no records and does not list its sessions.
+    // Under cluster version 1, the status of another node's transaction cannot be determined: such
+    // a node assigns random ids, records no outcomes and does not list its sessions.
     let is_tracked = services.allows(ClusterVersion::V2) || xid.is_from(services.node.number());
     if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
         return Ok(Status::Unknown);

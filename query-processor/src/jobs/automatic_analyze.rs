@@ -46,7 +46,7 @@ pub fn start(services: &Arc<Services>) {
 
 #[derive(Default)]
 struct Job {
-    /// The timestamp of the last change to storage, as of the previous round.
+    /// The timestamp of storage's latest change when this job last ran.
     seen: Timestamp,
     rounds: u64,
     /// Relations without statistics that are too small to analyze.

@@ -1,4 +1,4 @@
-//! Backfills a new index: in bulk while its table is not written, and otherwise in small
+//! Backfills a new index: in bulk as long as nothing writes to its table, and otherwise in small
 //! transactions.
 
 mod sorted;
@@ -137,8 +137,8 @@ fn write_entries(
             if split_entry(&existing)?.0 != split_entry(own)?.0 {
                 return Err(could_not_create_unique(&index.name));
             }
-            // A transaction that wrote the row after the index was created has already written this
-            // entry.
+            // The entry exists already: a concurrent transaction wrote the row after the index was
+            // created, and maintained the index.
             continue;
         }
         environment.write(entry)?;

@@ -20,8 +20,8 @@ use crate::execution::ddl::row_work::write_descriptors;
 use crate::services::Services;
 
 const RETRY: Duration = Duration::from_secs(1);
-/// A transaction that began before finalization may still commit unbound definitions, so the
-/// catalog is rechecked at this interval.
+/// How often the catalog is checked again after the migration is done. A transaction that began
+/// before the upgrade was finalized may still commit definitions in the old format.
 const RECHECK: Duration = Duration::from_secs(600);
 const BATCH_DESCRIPTORS: usize = 100;
 /// The settings that affect how a definition is bound.
@@ -60,9 +60,11 @@ impl Migrator {
         }
     }
 
-    /// Returns whether nothing was left to do.
+    /// Makes one pass over all databases, and converts the definitions that are still in the format
+    /// of cluster version 1. Returns true if none were left.
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
-        // Waits for online schema changes, because each holds a copy of its table's descriptor.
+        // Do nothing before the upgrade is finalized, on a standby, or while an online schema
+        // change runs. Such a job holds its own copy of its table's descriptor.
         if !services.allows(ClusterVersion::V2)
             || services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
@@ -94,7 +96,8 @@ impl Migrator {
         Ok(is_done)
     }
 
-    /// Returns whether the batch needed no change.
+    /// Converts the stored definitions of the objects in `batch` to the current format, in one
+    /// transaction. Returns true if none needed a change.
     async fn migrate(
         &mut self,
         session: &SystemSession,

@@ -48,8 +48,8 @@ use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, is_block};
 
-/// A large transaction's description is split into JSON lines, each with at most this many changes
-/// or about this many bytes of rows.
+/// A large transaction's description is split into JSON lines. Each has at most `PART_CHANGES`
+/// changes, and about `PART_BYTES` bytes of rows.
 const PART_CHANGES: usize = 10_000;
 const PART_BYTES: usize = 1 << 20;
 const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known";
@@ -58,20 +58,21 @@ const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known"
 pub struct CommitDescription {
     /// The result of `pg_current_xact_id()`, if the transaction called it.
     pub xid: Option<String>,
-    /// Identifies a transaction that did not fit one commit. All its parts have the same id.
+    /// Set for a large transaction, which did not fit one commit. All parts of its description have
+    /// the same id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_transaction: Option<TransactionId>,
     pub changes: Vec<Change>,
 }
 
-/// Values are in PostgreSQL's text form.
+/// The values of a row by column name, in PostgreSQL's text form.
 pub type Columns = BTreeMap<String, Option<String>>;
 
 #[derive(Serialize)]
 pub struct RowName {
     database: String,
     table: String,
-    /// Formatted as in an error message, so it may not be unique.
+    /// The row's key, formatted as in an error message. Different keys may have the same text.
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_columns: Option<Columns>,
@@ -135,7 +136,8 @@ fn row_table(key: &[u8]) -> Option<TableId> {
     })
 }
 
-/// The large transaction whose blocks a commit moves to their tables or discards.
+/// If `commit` deletes staged blocks of a large transaction, after moving their rows to the tables
+/// or discarding them, returns that transaction's id.
 fn moved_by(commit: &DecidedTransaction) -> Option<TransactionId> {
     let deletes_block = |write: &&DecidedWrite| write.value.is_none() && is_block(&write.key);
     let id = commit.writes.iter().find(deletes_block)?.key.get(PREFIX_BYTES..)?.first_chunk()?;
@@ -206,15 +208,16 @@ struct Commits {
     /// The spooled rows of each large transaction that a lost commit published. A transaction
     /// published before the fork is not lost, so its rows are ignored.
     moved: HashMap<TransactionId, Vec<Extent>>,
-    /// Spooled rows of tables that are not defined yet, with their commit timestamps.
+    /// Bulk-loaded rows that were committed before their table's definition, by table. Each entry
+    /// is a commit timestamp and the rows' location in the spool file.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
-    /// Counters of sequences that are not defined yet.
+    /// Sequence counters that were committed before the commit that defines their sequence.
     early_counters: HashMap<Oid, Counter>,
     last_printer: Option<Arc<Printer>>,
 }
 
 impl CommitDescriber {
-    /// Temporary files go to `folder`.
+    /// Creates a describer for the commits after `fork`. Temporary files go to `folder`.
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<Self> {
         let commits = Commits {
             old_rows: OldRows::new(services.clone(), fork, folder)?,
@@ -230,7 +233,8 @@ impl CommitDescriber {
         Ok(CommitDescriber { script: Script::new(folder)?, commits })
     }
 
-    /// The first pass. Must be called for all commits, in order, before `describe`.
+    /// Scans a lost commit for catalog changes and for rows of large transactions. This first pass
+    /// must see all commits, in order, before `describe` is called.
     pub fn survey(&mut self, commit: &DecidedTransaction) -> SqlResult<()> {
         let Commits { history, moved, spool, .. } = &mut self.commits;
         history.survey(commit);
@@ -302,8 +306,9 @@ impl Commits {
         }
         let mut last = None;
         if !changes.is_empty() {
-            // Chooses the database in which to replay the DDL. One that this commit creates or
-            // drops is unusable, because it has no catalog before or after the commit.
+            // Choose the database in which to replay the DDL. A database that this commit creates
+            // or drops cannot be used, because it lacks a catalog either before or after the
+            // commit.
             let is_usable = |database: &Oid| {
                 *database != BOOTSTRAP_DATABASE
                     && before.contains_key(database)
@@ -369,8 +374,9 @@ impl Commits {
         Ok(())
     }
 
-    /// Describes the rows loaded before the fork. The new primary received them, but not their
-    /// table's definition.
+    /// Describes the rows that were bulk-loaded into `table` before the fork, when the commit that
+    /// defines the table was lost. The new primary received these rows, but not the table's
+    /// definition.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,
@@ -387,7 +393,8 @@ impl Commits {
         out.replay.flush_rows()
     }
 
-    /// Describes the staged blocks that no later commit has moved to their tables.
+    /// Describes those staged rows of the large transaction `id` that no later commit has moved to
+    /// their tables.
     fn describe_unmoved(
         &mut self,
         id: TransactionId,
@@ -455,8 +462,9 @@ impl Commits {
                 let (printer, write) = (self.printer(&catalog)?, (key, change, tau));
                 rows::describe((&printer, &relation), write, &mut self.old_rows, &mut out.replay)?
             }
-            // The write belongs to garbage collection, to a load that never committed, or to a
-            // table that this commit drops or truncates.
+            // No table has this storage id, so the write needs no description. It belongs to
+            // garbage collection, to a bulk load that never committed, or to a table that this
+            // commit drops or truncates.
             None if self.history.is_exact() => None,
             None => match change {
                 RowChange::Write(row) => row.map(hex),

@@ -32,14 +32,15 @@ use crate::jobs::staged;
 use crate::services::commit::submit::request_at;
 use crate::services::{Services, reclaim_key, temporary_tables};
 
-/// How often the cluster's role and its oldest snapshot are checked.
+/// How often the garbage collector checks the cluster's oldest snapshot, and whether the cluster is
+/// a standby.
 const POLL: Duration = Duration::from_secs(1);
 /// The minimum delay before a deletion. It takes a heartbeat to learn the snapshots of other nodes.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
 /// The maximum delay before a deletion, in milliseconds. Historical reads do not require a longer
 /// delay, because they see old versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
-/// Keys removed by one transaction.
+/// The limits on the keys and bytes that the garbage collector deletes in one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 
@@ -47,8 +48,8 @@ const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 struct GarbageRange {
     prefix: Vec<u8>,
     since: Instant,
-    /// The watermark when the collector first saw the prefix. Any transaction that wrote these rows
-    /// has an older snapshot, so the deletion waits until no older snapshot remains.
+    /// The watermark when the collector first saw the prefix. Every transaction that wrote these
+    /// rows has a snapshot older than this, so the deletion waits until no such snapshot remains.
     seen_at: Option<Timestamp>,
 }
 
@@ -56,8 +57,8 @@ struct GarbageRange {
 #[derive(Default)]
 pub struct GarbageCollector {
     waiting: Mutex<VecDeque<GarbageRange>>,
-    /// When many row versions were last superseded. `None` once storage has been prompted to
-    /// collect them.
+    /// The last time that many row versions became obsolete at once. `None` once storage has been
+    /// prompted to garbage-collect them.
     superseded: Mutex<Option<Instant>>,
 }
 
@@ -76,8 +77,9 @@ impl GarbageCollector {
         *self.superseded.lock() = Some(Instant::now());
     }
 
-    /// Must be called before the first session begins. The future runs until the runtime shuts
-    /// down.
+    /// Returns the garbage collector's main loop, which runs until the runtime shuts down. Must be
+    /// called before the first session begins, so that leftovers from before a restart can be told
+    /// from new work.
     pub fn run(self: Arc<Self>, services: Arc<Services>) -> impl Future<Output = ()> {
         services.spawn(staged::run(
             Arc::clone(&services),
@@ -124,8 +126,8 @@ impl GarbageCollector {
         if services.node.is_standby() && !is_temporary(prefix) {
             return true;
         }
-        // A commit with an unknown outcome may have added the range to the catalog, so the catalog
-        // must be current.
+        // Take a fresh snapshot before checking the catalog again: a commit with an unknown outcome
+        // may have added a table or index with this key range.
         let Ok(tau) = services.fresh_snapshot(Timestamp::ZERO).await else { return false };
         if !self.still_garbage(services, prefix) {
             return true;
@@ -152,12 +154,13 @@ impl GarbageCollector {
         }
     }
 
-    /// Rechecks that no descriptor refers to the range. Table ids are never reused, but an index
-    /// build may have committed after a retry.
+    /// Checks again that no descriptor refers to the key range. Table ids are never reused, but an
+    /// index build whose entries were queued as garbage may have committed on a retry.
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
-        // No descriptor refers to the new rows of a running rewrite. Jobs are read before the
-        // catalog, so a job that ends in between is seen in the catalog.
+        // The new rows of a running table rewrite are not garbage, although no descriptor refers to
+        // them yet. Read the jobs before the catalog, so that the table of a job that ends in
+        // between is found in the catalog.
         let has_no_job = crate::jobs::is_rewrite_target(services, table) == Ok(false);
         let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
             return false;
@@ -245,8 +248,9 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
         if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
-            // Rows that remain after a range tombstone belong to a large transaction that is still
-            // being resolved.
+            // Delete the whole range with one tombstone, but only once. Rows that appear after the
+            // tombstone come from a large transaction that is still moving its staged writes, so
+            // retry later.
             if std::mem::replace(&mut has_tombstone, true) {
                 return false;
             }

@@ -66,7 +66,8 @@ pub fn start(services: &Arc<Services>) {
             }
             let jobs = Arc::clone(&services.jobs);
             drop(services);
-            // A wakeup and a timeout both start the next round.
+            // Start the next round after a wakeup or after the poll interval, whichever comes
+            // first.
             let _ = tokio::time::timeout(POLL_INTERVAL, jobs.woken()).await;
         }
     });
@@ -91,8 +92,9 @@ impl Worker {
             self.watched.clear();
             return Ok(());
         }
-        // Polls the job table, which is small: not every job starts with a catalog change, and
-        // other nodes send no notification.
+        // Find running jobs by polling the job table, which is small. Watching the catalog is not
+        // enough, because not every job starts with a catalog change, and other nodes send no
+        // notification.
         let mut open = job_record::all(services)?;
         open.retain(|job| job.state == State::Running);
         self.watched.retain(|object, _| open.iter().any(|job| job.object == *object));

@@ -19,7 +19,7 @@ use crate::services::sequences::reserve;
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, scram};
 
-/// Sequences advanced by one transaction.
+/// The number of sequences that a restore advances in one transaction.
 const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
 /// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were
@@ -27,8 +27,9 @@ const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 pub struct LiveTables(Vec<Catalog>);
 
 impl LiveTables {
-    /// `scan` returns the rows under a key prefix. The result is `None` if anything is unreadable
-    /// or a job was running.
+    /// Reads the catalogs of a backup through `scan`, which returns the rows under a key prefix.
+    /// Returns `None` if anything is unreadable, or if a schema change job was running when the
+    /// backup was taken.
     pub fn read(scan: impl Fn(Vec<u8>) -> Option<Vec<StoredRow>>) -> Option<LiveTables> {
         let has_ended = |row: &StoredRow| {
             Job::decode(&row.value).is_some_and(|job| job.state != State::Running)
@@ -95,7 +96,8 @@ pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
     Ok(())
 }
 
-/// The writes of [`skip_sequences`] as of `tau`, for a failover to commit.
+/// Returns the writes that [`skip_sequences`] would make as of `tau`, without committing them. A
+/// failover commits them itself.
 pub fn sequence_skips(services: &Services, tau: Timestamp, count: u32) -> SqlResult<Vec<Write>> {
     skip(services, &sequences_of(&services.all_catalogs(tau)?), tau, count)
 }

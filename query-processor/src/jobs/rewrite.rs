@@ -42,18 +42,21 @@ use crate::services::{Services, identifiers};
 use crate::statistics::sample::rows_of;
 use crate::transaction::table_locks::Lease;
 
-/// The limits on the rows and bytes of one transaction.
+/// The limits on the rows and bytes that a table rewrite copies in one transaction.
 const STEP_ROWS: Threshold = Threshold::new(2_000, 1..=16);
 const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
-/// Writers are blocked once a catch-up round finds at most this many changed rows.
+/// A table rewrite repeatedly copies the rows that have changed since its last pass. Once a pass
+/// finds at most this many, it blocks writers and finishes.
 const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
-/// The most catch-up rounds with concurrent writers. After that, writers are blocked regardless.
+/// The maximum number of passes in which a table rewrite copies concurrently changed rows. After
+/// that it blocks writers, however many rows are left.
 const CATCH_UP_ROUNDS: usize = 12;
-/// How long the descriptor's `writers_wait_until` blocks writers. Nodes of the first release honour
-/// that field, but not the lease.
+/// How long a table rewrite blocks writers through `writers_wait_until` in the table's descriptor.
+/// This is needed besides the DDL lease, because nodes of the first release honour only that field.
 const WAIT_MICROSECONDS: i64 = 600_000;
-/// The number of attempts that block writers for `WAIT_MICROSECONDS`. Each further attempt doubles
-/// the time, so that the rewrite also completes on an overloaded machine.
+/// The number of attempts to switch to the new table that block writers for `WAIT_MICROSECONDS`.
+/// Each further attempt doubles the time, so that the rewrite also completes on an overloaded
+/// machine.
 const SHORT_ATTEMPTS: u32 = 6;
 /// The number of attempts to switch to the new table before the job fails.
 const SWITCH_ATTEMPTS: u32 = 9;
@@ -140,9 +143,9 @@ impl<'a> Rewrite<'a> {
                 "this node cannot track row changes for a table rewrite",
             )
         })?;
-        // The watch does not report commits that storage has already applied, so the copy's
-        // snapshot must include them. Their timestamps may be ahead of this node's clock, hence the
-        // watermark as a lower bound.
+        // `watch` does not report commits that storage has already applied, so the snapshot to copy
+        // must include them. Their timestamps may be ahead of this node's clock, so the watermark
+        // is passed as the snapshot's lower bound.
         let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
@@ -161,8 +164,8 @@ impl<'a> Rewrite<'a> {
         for attempt in 0..SWITCH_ATTEMPTS {
             let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
             self.block_writers(WAIT_MICROSECONDS << doublings).await?;
-            // Copies the rows committed before writers were blocked. If a writer still commits
-            // after this, the switch is rejected and retried.
+            // Copy the rows that were committed before writers were blocked. If a writer still
+            // commits after this, the switch to the new table is rejected and retried.
             self.catch_up().await?;
             if self.switch_tables().await? {
                 let old = self.definitions.old.table_id.0.to_be_bytes().to_vec();
@@ -173,7 +176,8 @@ impl<'a> Rewrite<'a> {
         Err(Stop::Ended(State::failed(&errors::conflict())))
     }
 
-    /// Takes a table lock lease, which blocks writers during the last catch-up and the switch.
+    /// Takes a DDL lease on the table, which makes writers wait while the last changed rows are
+    /// copied and the new definition is committed.
     async fn lease_table(&self) -> Result<Lease, Stop> {
         let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
@@ -254,8 +258,8 @@ impl<'a> Rewrite<'a> {
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
             let mut request = transaction.commit_request();
-            // Only this job writes the new rows, so they need no conflict checks. The switch checks
-            // the table's definition.
+            // Only this job writes to the new table, so its rows need no conflict checks. The
+            // table's definition is checked later, by the commit that switches to the new table.
             request.schema.clear();
             for write in &mut request.writes {
                 if table_of(&write.key) == Some(self.definitions.new.table_id) {
@@ -281,7 +285,8 @@ impl<'a> Rewrite<'a> {
                 tokio::time::sleep(PAUSE).await;
                 Ok(false)
             }
-            // The step's rows may or may not exist, so the job restarts with an empty table.
+            // It is unknown whether this commit's rows were written. Fail, so that the job restarts
+            // with an empty new table.
             Err(CommitFailure::Unknown { attempt, reason }) => {
                 Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason).into())
             }
@@ -314,8 +319,8 @@ impl<'a> Rewrite<'a> {
         check_unchanged(&environment.catalog, &self.definitions.old, &self.definitions.new)
     }
 
-    /// Commits `writers_wait_until` in the descriptor, which delays new writers and aborts those in
-    /// progress.
+    /// Blocks writers of the table for `microseconds`, by committing that deadline as
+    /// `writers_wait_until` in its descriptor. New writers wait, and those in progress abort.
     async fn block_writers(&self, microseconds: i64) -> Result<(), Stop> {
         loop {
             let environment = self.begin_transaction().await?;
@@ -338,8 +343,9 @@ impl<'a> Rewrite<'a> {
         write_descriptors(environment, &[change])
     }
 
-    /// Commits the new definition. Returns `false` if it did not commit, as when the table was
-    /// written after the last catch-up.
+    /// Commits the table's new definition, which switches it to the copied rows. Returns `false` if
+    /// that did not commit, for example because the table was written after its changes were last
+    /// copied.
     async fn switch_tables(&mut self) -> Result<bool, Stop> {
         let services = &self.system.services;
         let catalog = self.system.catalog_at(self.copied_until)?;
@@ -349,14 +355,16 @@ impl<'a> Rewrite<'a> {
         self.check_dependencies(&environment)?;
         self.define(&environment, (*self.definitions.new).clone())?;
         let transaction = &environment.transaction;
-        // The job succeeds in the same commit, so a later cancellation has no effect.
+        // Mark the job as succeeded in the commit that switches the table, so that a later
+        // cancellation has no effect.
         let finished_at = Some(services.now());
         let done = Job { state: State::Succeeded, finished_at, ..self.job.clone() };
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
         transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.definitions.old.oid)));
         transaction.schema_use(SchemaUse::Definition(read_id(self.definitions.old.oid)));
-        // Aborts writers of referencing tables, because their foreign key checks locked rows in the
-        // old storage.
+        // Abort concurrent writers of the tables whose foreign keys refer to this one. Their
+        // foreign key checks locked rows under the old storage id, which protects nothing after the
+        // switch.
         for child in self
             .definitions
             .old
@@ -379,8 +387,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// During the copy, a view may have come to depend on a changed column, or a new column type
-    /// may have changed.
+    /// Fails if the new definition is no longer valid because of DDL during the copy: a view may
+    /// now depend on a changed column, or the type of a new column may have changed.
     fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         ddl::check_type_changes(&self.definitions.old, &self.definitions.new, environment)?;
         let (first, now) = (&self.first_catalog, &environment.catalog);
@@ -401,7 +409,8 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    /// Fails if a name that the new definition adds was taken during the copy.
+    /// Fails if another object has taken, while the rows were being copied, a name that the table's
+    /// new definition needs.
     fn check_names(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         let database = environment.catalog.database;
         let names = |relation: &Relation| {

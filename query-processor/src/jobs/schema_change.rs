@@ -148,7 +148,8 @@ fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Ve
     }
 }
 
-/// Commits the job's final state, and makes its change valid or rolls it back.
+/// Commits the job's final state. The same transaction makes the schema change valid if the job
+/// succeeded, and otherwise rolls it back.
 async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()> {
     job.state = state;
     loop {

@@ -1,5 +1,5 @@
-//! Finishes large transactions whose session has ended: aborts those that are not published, and
-//! resolves the others.
+//! Finishes large transactions whose session has ended. One that has not reached its commit point
+//! is aborted; one that has gets its staged rows moved to their tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,15 +19,16 @@ const POLL: Duration = Duration::from_secs(1);
 /// a node with a wrong clock. It counts as expired.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
-/// The large transactions from before this node's restart. Must be called before the first session
-/// begins.
+/// The large transactions that this node began before its restart, and whose sessions are therefore
+/// gone. Must be called before the first session begins.
 pub fn orphans(services: &Services) -> HashSet<TransactionId> {
     let states = State::read_all(&*services.storage, services.storage.watermark());
     let own = states.into_iter().flatten().filter(|state| state.node == services.node.number());
     own.map(|state| state.id).collect()
 }
 
-/// Runs until the runtime shuts down.
+/// Periodically finishes the large transactions whose session has ended. Runs until the runtime
+/// shuts down.
 pub async fn run(
     services: Arc<Services>,
     garbage: Arc<GarbageCollector>,
@@ -50,7 +51,8 @@ pub async fn run(
     }
 }
 
-/// Returns whether there are no large transactions.
+/// Finishes the large transactions whose lease has expired or that are in `orphans`. Returns true
+/// if no large transaction is open at all.
 async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
     let read = |tau| State::read_all(&*services.storage, tau).map_err(errors::from_read);
     let open = read(services.storage.watermark())?.len();

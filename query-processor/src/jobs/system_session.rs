@@ -21,8 +21,8 @@ pub struct SystemSession {
     cell: Arc<SessionCell>,
     handle: SessionHandle,
     retained: limits::Retained,
-    /// Set for a schema change, which must stop after a switchover so that the new primary can
-    /// resume it.
+    /// Whether transactions fail on a standby. Set for a schema change job, which must stop after a
+    /// switchover so that the new primary can resume it.
     needs_primary: bool,
 }
 
@@ -39,7 +39,8 @@ impl SystemSession {
     pub fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<SystemSession> {
         let catalogs = services.all_catalogs(services.storage.watermark())?;
         let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
-        // A relation that was dropped in the meantime is in no catalog.
+        // If the relation was dropped in the meantime, no catalog has it, so fall back to the first
+        // catalog.
         let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
         let mut session = match catalog.relation(relation) {
             Some(relation) => SystemSession::with_role(services, catalog, relation.owner),
@@ -64,7 +65,8 @@ impl SystemSession {
         let role = catalog.role(oid).map(|role| role.name.clone());
         let superuser = catalog::privileges::is_superuser(catalog, oid);
         let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());
-        // Counts down from the top, because client sessions get low process ids.
+        // Pick a free process id, counting down from `i32::MAX`, because client sessions get low
+        // ids.
         let handle = (0..1_000)
             .find_map(|taken| services.registry.register(i32::MAX - taken, key()))
             .ok_or_else(|| SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "too many jobs"))?;

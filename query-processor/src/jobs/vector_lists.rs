@@ -1,5 +1,5 @@
-//! Assigns the entries of an `hnsw` index to lists, if the index was created without trained
-//! centroids: see [`generations`].
+//! A background job that assigns the entries of an `hnsw` index to lists, one per centroid, if the
+//! index was created without trained centroids: see [`generations`].
 //!
 //! Every step is one small transaction that writes the index's state row, so the jobs of several
 //! nodes cannot interleave. A step checks that the rows it moves are unchanged, and takes no locks
@@ -32,11 +32,11 @@ use crate::services::commit::CommitFailure;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const STEP_ENTRIES: usize = 1_000;
-/// The next generation is trained when there are this many times more entries than the current one
-/// was trained on.
+/// The centroids of a vector index are trained again once it has this many times as many entries as
+/// at the last training.
 const GROWTH: u64 = 3;
-/// Rows that conflict with a step stay in the pending list. After this many conflicts, the index is
-/// left until the next round.
+/// The number of conflicts with writers after which the job leaves a vector index until its next
+/// round. The entries of the conflicting rows stay in the pending list, unassigned to a centroid.
 const CONTENDED_MAX: usize = 32;
 
 /// Starts the job, which runs until `services` is dropped.
@@ -79,7 +79,7 @@ fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
 /// The progress of one pass over an index.
 #[derive(Clone, Default)]
 struct Progress {
-    /// Whether this pass has checked if a new generation is due.
+    /// Whether this pass has already checked if the index has grown enough to train new centroids.
     has_checked_growth: bool,
     /// The key range whose entries remain to be moved.
     source: Option<(Bytes, Bytes)>,
@@ -119,7 +119,7 @@ fn prefix_of_rows(environment: &StatementEnvironment, table: Oid) -> [u8; PREFIX
     prefix(table.table_id, protocol::key::PRIMARY_INDEX)
 }
 
-/// One transaction on one index.
+/// One transaction of the job that assigns the entries of a vector index to lists.
 struct Step<'a> {
     environment: &'a Arc<StatementEnvironment>,
     relation: &'a Arc<Relation>,
@@ -129,7 +129,8 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// `None` if the index was dropped, or was already trained when it was built.
+    /// Prepares one maintenance transaction on a vector index. `None` if the index was dropped, or
+    /// if its centroids were trained when it was built, so that it needs no maintenance.
     fn new(
         environment: &'a Arc<StatementEnvironment>,
         table: Oid,
@@ -145,7 +146,8 @@ impl<'a> Step<'a> {
         Ok(is_untrained.then_some(Step { environment, relation, codec, position, index }))
     }
 
-    /// Buffers the writes of the step; `None` if there is nothing to do.
+    /// Runs one maintenance step on the vector index, and leaves its writes in the transaction for
+    /// the caller to commit. Returns `None` if there is nothing to do.
     fn run(&self, mut progress: Progress) -> SqlResult<Option<Progress>> {
         let state_key = generations::state_key(&self.index);
         let stored = self.environment.get(&state_key)?;
@@ -163,7 +165,7 @@ impl<'a> Step<'a> {
         Ok(Some(progress))
     }
 
-    /// Whether a new generation should be trained.
+    /// Whether the vector index has grown enough to train a new set of centroids (a *generation*).
     fn is_due(&self, state: Option<State>) -> SqlResult<bool> {
         let State { has_previous, trained_rows, entries, .. } = state.unwrap_or_default();
         if has_previous {
@@ -195,7 +197,9 @@ impl<'a> Step<'a> {
         Ok(State { current, has_previous: before.is_some(), trained_rows, entries: 0 })
     }
 
-    /// Moves the next entries of the previous generation, or else of the pending list.
+    /// Moves the next batch of vector index entries to the lists of the current centroids. Entries
+    /// come from the lists of the previous centroids while those exist, and then from the *pending*
+    /// list, to which writers add.
     fn move_entries(&self, mut state: State, progress: &mut Progress) -> SqlResult<Option<State>> {
         let previous = generations::generation_prefix(&self.index, state.current.wrapping_sub(1));
         let whole = entry_range(if state.has_previous { &previous } else { &self.index });

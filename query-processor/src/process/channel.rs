@@ -39,7 +39,7 @@ pub struct Channel {
     rpc: Arc<RpcClient>,
     slot: Arc<Slot>,
     incoming: BytesMut,
-    /// Bytes left of the message that is being read.
+    /// The bytes of the current frame from the node that have not been read yet.
     left: usize,
     outgoing: BytesMut,
     is_closed: bool,
@@ -79,8 +79,8 @@ impl Channel {
         Poll::Ready(Ok(()))
     }
 
-    /// Appends `bytes` as a frame: a STATE frame if the session has a pending update, otherwise an
-    /// OUTPUT frame.
+    /// Queues `bytes` for the node. They go in a STATE frame, together with the change of the
+    /// session state, if one is pending, and otherwise in an OUTPUT frame.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let update =
             self.slot.take().map(|update| StateUpdate { commits: self.rpc.commits(), ..update });
@@ -188,12 +188,14 @@ pub enum Frame {
 #[derive(Default)]
 pub struct Frames {
     pub incoming: BytesMut,
-    /// Bytes left of an OUTPUT frame that is forwarded in pieces.
+    /// The bytes of the current OUTPUT frame that have not been returned yet. Such a frame is
+    /// forwarded in pieces as it arrives.
     left: usize,
 }
 
 impl Frames {
-    /// Whether the last output ended in the middle of a frame, and so perhaps of a message.
+    /// Whether only part of the current OUTPUT frame has been returned. The client may then have
+    /// received an incomplete protocol message.
     pub fn is_halfway(&self) -> bool {
         self.left > 0
     }
@@ -248,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_yield_output_in_pieces_and_state_updates_whole() {
+    fn session_channel_decodes_output_in_pieces_but_state_updates_only_whole() {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
         let update = StateUpdate { taken: 7, ..StateUpdate::default() };

@@ -24,7 +24,7 @@ use crate::processor;
 use crate::services::Services;
 use crate::session::state_sync::StateReporter;
 
-/// The size of each connection thread's pool for long-running statements.
+/// The maximum number of threads for long-running statements in each connection runtime.
 const BLOCKING_THREADS: usize = 256;
 /// How often the process checks whether the node has newer planner statistics.
 const STATISTICS_TICK: Duration = Duration::from_secs(1);
@@ -151,7 +151,8 @@ impl Process {
             }
             Call::Session { process_id, cancel_key } => {
                 let Some(socket) = socket else { return };
-                // The node reuses a process id only after the earlier session has ended.
+                // Remove any leftover entry for this id. That is safe, because the node reuses a
+                // process id only after the earlier session has ended.
                 self.registry.remove(process_id);
                 let Some(handle) = self.registry.register(process_id, CancelKey(cancel_key)) else {
                     return;
@@ -196,7 +197,8 @@ impl Process {
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let session_start =
             if opening.is_new { SessionStart::NewSession } else { SessionStart::Resumed };
-        // Never set here: the node drains a process by moving its sessions away.
+        // This flag is never set: the node drains a query processor process by moving its sessions
+        // to another one.
         let draining = Arc::default();
         let services = Arc::clone(&self.services);
         let reporter = Some(StateReporter::new(slot));

@@ -14,7 +14,8 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The largest message. The longest real one holds the configuration's settings.
+/// The size limit of a control message. In practice the longest message is the one with the
+/// configuration's settings.
 const MESSAGE_BYTES: usize = 64 << 10;
 
 pub struct ControlSocket {
@@ -38,7 +39,8 @@ impl ControlSocket {
         Ok(set_socket_timeout(&self.socket, Timeout::Recv, timeout)?)
     }
 
-    /// If the socket is full, blocks if `waits` is set and otherwise fails with `WouldBlock`.
+    /// Sends `message`, and with it the descriptor `socket` if given. When the control socket is
+    /// full, this blocks if `waits` is set, and otherwise fails with `WouldBlock`.
     pub fn send(
         &self,
         message: &impl Serialize,

@@ -36,11 +36,12 @@ const HELLO_LIMIT: Duration = Duration::from_secs(30);
 const READY_LIMIT: Duration = Duration::from_secs(120);
 /// How long all processes together may take to report their sessions' activity.
 const ACTIVITY_LIMIT: Duration = Duration::from_secs(2);
-/// How often a process's memory use is sampled: below half of its limit, and above.
+/// How often a process's memory use is sampled: every `MEMORY_TICK` while it uses up to half of its
+/// limit, and every `SHORT_MEMORY_TICK` above that.
 const MEMORY_TICK: Duration = Duration::from_millis(250);
 const SHORT_MEMORY_TICK: Duration = Duration::from_millis(50);
-/// A process above its memory limit is replaced. One that exceeds the limit by `limit / GRACE_PART`
-/// is killed.
+/// A process that exceeds its memory limit by `limit / GRACE_PART` is killed. Below that, a process
+/// over its limit is only replaced.
 const GRACE_PART: u64 = 4;
 
 /// The command line and the memory limit of a query processor process.
@@ -95,7 +96,8 @@ impl SessionSource for ProcessSet {
                 stream.set_read_timeout(timeout).and_then(|()| RpcSocket::new(stream).receive());
             let Ok(Some(answer)) = answer else { continue };
             let shown: Activities = postcard::from_bytes(&answer).unwrap_or_default();
-            // A process may still list a session that has moved to another process.
+            // Keep only the sessions that this process still serves. It may also list one that has
+            // moved to another process.
             let own = shown.into_iter().filter(|one| child.sessions.contains_key(&one.process_id));
             sessions.extend(own.map(|one| (one.process_id, one)));
         }
@@ -103,7 +105,7 @@ impl SessionSource for ProcessSet {
     }
 }
 
-/// The last commit that a session has submitted since it was idle.
+/// The most recent commit request of a session since the session was last idle.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
     pub id: TransactionId,
@@ -138,7 +140,7 @@ pub struct Child {
     version: String,
     /// The node has stopped the process on purpose, so its exit is not a failure.
     is_retired: AtomicBool,
-    /// The process is not reaped yet, so its pid cannot have been reused.
+    /// True until the process is reaped. While it is true, the pid cannot have been reused.
     is_running: Mutex<bool>,
 }
 
@@ -152,8 +154,8 @@ impl Child {
         }
     }
 
-    /// Records the process's memory use, and sends it the budget and the use of the rest of the
-    /// node.
+    /// Records the memory use of this child process. Sends the child the node's memory limits, and
+    /// the amount that the rest of the node uses.
     fn exchange_memory(&self, heap_bytes: usize) {
         self.heap_bytes.store(heap_bytes, Ordering::Relaxed);
         let running =
@@ -282,7 +284,7 @@ impl Host {
     async fn start_as(&self, launch: Launch) -> Result<Arc<dyn ManagedProcessor>, String> {
         let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
         let mut config = self.services.config.clone();
-        // The directory is removed when the process exits.
+        // Give the process its own spill directory, which is removed when the process exits.
         config.spill_directory = config.spill_directory.join(format!("processor-{number}"));
         let launcher = Launcher {
             launch,
@@ -337,8 +339,8 @@ impl Launcher {
                 let limit = self.launch.memory;
                 let (runtime, watched) = (self.runtime.clone(), Arc::downgrade(&child));
                 let watching = runtime.spawn(watch_memory(watched, limit));
-                // The caller may have stopped waiting, and then nothing else would stop the
-                // process.
+                // Kill the process if the caller has stopped waiting for it, because nothing else
+                // would stop it.
                 let unwanted = ready_sender.send(Ok(Arc::clone(&child))).is_err();
                 if unwanted {
                     child.kill();
@@ -346,8 +348,8 @@ impl Launcher {
                 self.serve_control(&child, &rpc_guard);
                 drop(rpc_guard);
                 watching.abort();
-                // Reaping and clearing the flag happen under one lock, because the pid can be
-                // reused from then on.
+                // Reap the process and clear `is_running` under one lock, so that nobody signals
+                // the pid once it can be reused.
                 {
                     let mut running = child.is_running.lock();
                     let _ = process.kill();
@@ -355,7 +357,8 @@ impl Launcher {
                     *running = false;
                 }
                 child.ended.send_replace(true);
-                // All requests of the process are served before its sessions are told of the exit.
+                // Wait until all of the process's RPC requests have been served. Only then are its
+                // sessions told of the exit.
                 self.runtime.block_on(rpc_servers.closed());
                 child.requests_done.send_replace(true);
             }
@@ -439,7 +442,8 @@ impl Launcher {
         }
     }
 
-    /// The server of each RPC socket keeps a clone of `rpc_guard` until that socket closes.
+    /// Handles one message from the child process. The server of each new RPC socket keeps a clone
+    /// of `rpc_guard` until that socket closes.
     fn handle_report(
         &self,
         child: &Arc<Child>,
@@ -458,7 +462,8 @@ impl Launcher {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());
                 let spawned = answering.spawn(move || {
-                    // Some requests spawn tasks.
+                    // Enter the tokio runtime on this thread, because serving some requests spawns
+                    // tasks.
                     let _entered = runtime.enter();
                     serve_blocking(&serving, RpcSocket::new(stream));
                     drop(rpc_guard);
@@ -546,7 +551,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hello_with_another_protocol_is_rejected_and_names_the_version() {
+    fn query_processor_with_another_protocol_is_rejected_naming_its_version() {
         let hello = |protocol: &str| format!("{HELLO} {protocol} 9.9.9");
         assert_eq!(check_hello(&hello(&protocol())), Ok("9.9.9".to_owned()));
         let refused = check_hello(&hello("0-0")).expect_err("another protocol");

@@ -1,7 +1,8 @@
-//! Carries a statement's interrupt to the node thread that waits for a quorum on its behalf.
+//! Forwards a statement's cancellation or timeout from a query processor process to the node thread
+//! that is serving its blocking RPC, for example by waiting for a quorum.
 //!
-//! The query processor shuts down its half of the socket and still reads the answer, so it always
-//! learns what the node did.
+//! The query processor signals this by shutting down its sending half of the socket. It still reads
+//! the answer, so it always learns what the node did.
 
 use std::error::Error;
 use std::io;
@@ -21,8 +22,8 @@ use crate::services::interruptible::{POLL_INTERVAL, check_thread};
 
 const IDLE_SOCKETS_MAX: usize = 32;
 
-/// The query processor's side: sockets with a read timeout, for requests whose answers fit into one
-/// read.
+/// The query processor's pool of RPC sockets for requests that can be interrupted. The sockets have
+/// a read timeout, and each response must fit into one read.
 #[derive(Default)]
 pub struct InterruptibleRequests {
     idle: Mutex<Vec<RpcSocket>>,
@@ -71,7 +72,8 @@ impl InterruptibleRequests {
     }
 }
 
-/// The node's side: fails once the requester has sent a byte, shut down its half, or ended.
+/// Runs in the node. Fails with a cancellation once the query processor at the other end of
+/// `socket` has sent a byte, shut down its sending half, or exited.
 pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     match recv(socket, &mut [0u8; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
         Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => Ok(()),
@@ -81,8 +83,9 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     }
 }
 
-/// Creates a resource account for the thread that serves `socket`. While the account is active,
-/// [`check_thread`] detects interrupts by calling [`check_requester`].
+/// Creates a `limits` account for the node thread that serves the RPCs on `socket`. While the
+/// account is active, [`check_thread`] calls [`check_requester`] to detect that the query processor
+/// has cancelled its request.
 pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
     Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
 }

@@ -35,8 +35,9 @@ const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 
 /// the process's protocol identifier and the version of its binary.
 pub const HELLO: &str = "quorate query processor";
 
-/// The identifier on which both sides must agree: [`NUMBER`], and a checksum over samples of
-/// imported types, which may gain fields without a change to this file.
+/// The protocol identifier, which the node and a query processor process must share. It consists of
+/// [`NUMBER`] and a checksum over sample values of imported types, because those may gain fields
+/// without a change to this file.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);
@@ -99,7 +100,7 @@ pub const PROGRESS_BYTES: usize = 105;
 
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
-        // Read first, so that the other values are at least as new.
+        // Read the watermark first, so that the other fields are at least as new as the watermark.
         let watermark = services.storage.watermark();
         NodeProgress {
             watermark,
@@ -156,7 +157,7 @@ impl NodeProgress {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Call {
     Begin {
-        /// The node's number in its cluster.
+        /// The id of the node within its cluster.
         node: u32,
         config: Box<ProcessorConfig>,
         progress: NodeProgress,
@@ -215,47 +216,52 @@ pub struct WireLockRow {
     pub waiting_since: Option<i64>,
 }
 
-/// A blocking RPC to the node. The comment of each variant begins with the type of its response.
+/// A blocking RPC from a query processor process to the node. The comment of each variant names the
+/// type of its response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// `Result<Option<Bytes>, RemoteReadError>`
+    /// Reads one key at `tau`. Response: `Result<Option<Bytes>, RemoteReadError>`.
     Get { key: Bytes, tau: Timestamp },
-    /// `Result<Vec<Option<Bytes>>, RemoteReadError>`
+    /// Reads several keys at `tau`. Response: `Result<Vec<Option<Bytes>>, RemoteReadError>`.
     MultiGet { keys: Vec<Bytes>, tau: Timestamp },
-    /// `Result<Vec<Changed>, RemoteReadError>`
+    /// Finds which of `keys` changed between the two timestamps. Response: `Result<Vec<Changed>,
+    /// RemoteReadError>`.
     ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
-    /// `Result<Page, RemoteReadError>`: up to `rows` rows from the beginning of the range.
+    /// Reads up to `rows` rows from the beginning of the range. Response: `Result<Page,
+    /// RemoteReadError>`.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
-    /// `Result<Vec<Bytes>, RemoteReadError>`: keys that cut the range into parts of about the same
-    /// size, ascending.
+    /// Finds keys that cut the range into parts of about the same size. Response:
+    /// `Result<Vec<Bytes>, RemoteReadError>`, in ascending order.
     Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
-    /// `()`: pins a snapshot until it is unpinned or the process ends.
+    /// Pins the snapshot `tau` until `Unpin` with the same `number`, or until the process ends.
+    /// Response: `()`.
     Pin { number: u64, tau: Timestamp },
-    /// `()`
+    /// Releases the snapshot pin `number`. Response: `()`.
     Unpin { number: u64 },
-    /// `u64`
+    /// Estimates the stored size of a table or of one of its indexes. Response: `u64`.
     StoredBytes { table: TableId, index: Option<u16> },
-    /// `Option<Vec<Vec<Vec<u8>>>>`: each value as stored in a row.
+    /// Reads the rows of a system view that the node provides. Response:
+    /// `Option<Vec<Vec<Vec<u8>>>>`, with each value encoded as in a stored row.
     SystemRows { relation: String },
-    /// `()`
+    /// Schedules garbage collection of the rows under these key prefixes. Response: `()`.
     RowsDropped { prefixes: Vec<Vec<u8>> },
-    /// `Vec<SessionActivity>`
+    /// Lists the activity of the node's sessions. Response: `Vec<SessionActivity>`.
     Sessions,
-    /// `Xid`
+    /// Allocates a transaction id. Response: `Xid`.
     NextXid,
-    /// `Result<bool, WireError>`. With `waits`, the caller may send one more byte, which cancels
-    /// the wait.
+    /// Takes an advisory lock. With `waits`, the caller may send one more byte, which cancels the
+    /// wait. Response: `Result<bool, WireError>`.
     Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
-    /// `bool`
+    /// Releases an advisory lock. Response: `bool`, whether it was held.
     Unlock { lock: WireLock },
-    /// `()`
+    /// Releases all advisory locks of a session. Response: `()`.
     UnlockSession { process_id: i32 },
-    /// `Vec<WireLockRow>`
+    /// Lists the advisory locks, for `pg_locks`. Response: `Vec<WireLockRow>`.
     Locks,
-    /// `Vec<i32>`
+    /// Lists the sessions that block this session's advisory lock request. Response: `Vec<i32>`.
     Blockers { process_id: i32 },
-    /// `Result<ValueRange, WireError>`: one to `wanted` values. The node first takes back the
-    /// unused values in `left_over`.
+    /// Reserves one to `wanted` sequence values. The node first takes back the unused values in
+    /// `left_over`. Response: `Result<ValueRange, WireError>`.
     NextValues {
         sequence: Oid,
         name: String,
@@ -263,33 +269,37 @@ pub enum Request {
         left_over: Option<ValueRange>,
         wanted: i64,
     },
-    /// `Result<ValueRange, WireError>`
+    /// Draws sequence values in cluster-wide order, for locking mode. Response: `Result<ValueRange,
+    /// WireError>`.
     OrderedValues(OrderedRequest),
-    /// `()`
+    /// Gives back unused sequence values. Response: `()`.
     ReturnValues { sequence: Oid, values: ValueRange },
-    /// `Result<(), WireError>`
+    /// Implements `setval`. Response: `Result<(), WireError>`.
     SetValue { sequence: Oid, name: String, definition: Sequence, value: i64, is_called: bool },
-    /// `Result<Vec<(i64, bool)>, WireError>`
+    /// Reads `last_value` and `is_called` of each sequence. Response: `Result<Vec<(i64, bool)>,
+    /// WireError>`.
     SequenceStates { sequences: Vec<(Oid, Sequence)> },
-    /// `()`
+    /// Discards the node's cached values of a sequence. Response: `()`.
     ForgetSequence { sequence: Oid },
-    /// `u64`
+    /// Reads the count of changed rows in `table`, which drives auto-analyze. Response: `u64`.
     ChangedRows { table: TableId },
-    /// `()`
+    /// Subtracts `rows` from the count of changed rows in `table`. Response: `()`.
     ForgetChanges { table: TableId, rows: u64 },
-    /// `BTreeMap<String, Timestamp>`: the previous channels.
+    /// Applies a session's LISTEN and UNLISTEN commands. Response: its previous channels, as
+    /// `BTreeMap<String, Timestamp>`.
     Listen { process_id: i32, database: Oid, changes: Vec<ListenAction> },
-    /// `()`
+    /// Restores the channels that a session listened on before a `Listen` request. Response: `()`.
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
-    /// `Vec<String>`
+    /// Lists the channels that a session listens on. Response: `Vec<String>`.
     Channels { process_id: i32, database: Oid },
-    /// `f64`
+    /// Implements `pg_notification_queue_usage()`. Response: `f64`.
     NotificationUsage,
-    /// `Result<TableId, WireError>`: a storage id for a temporary table.
+    /// Allocates a storage id for a temporary table. Response: `Result<TableId, WireError>`.
     TemporaryTable,
-    /// `bool`
+    /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
-    /// `()`: resets the statistics of these statements, or with `None` those of tables.
+    /// Resets the statistics of the given statements, or those of all tables if `statements` is
+    /// `None`. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
 }
 
@@ -323,25 +333,27 @@ impl Request {
 /// An RPC that may take long and is served by a task, without a blocked thread.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AsyncRequest {
-    /// [`protocol::transaction::Outcome`]; a commit is visible by the time of the response.
-    /// `number` counts the commits of the process.
+    /// Submits a commit. `number` counts the commits of the process. Response:
+    /// [`protocol::transaction::Outcome`]; a successful commit is visible by then.
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
-    /// [`protocol::transaction::TransactionStatus`]
+    /// Looks up the outcome of a commit. Response: [`protocol::transaction::TransactionStatus`].
     Status { id: TransactionId },
-    /// `Result<(), RemoteReadError>`
+    /// Waits until storage has applied all commits up to `tau`. Response: `Result<(),
+    /// RemoteReadError>`.
     Reach { tau: Timestamp },
-    /// `()`
+    /// Adds the process's buffered metrics to the node's. Response: `()`.
     Metrics { entries: Vec<crate::process::metrics_buffer::Entry> },
-    /// `()`
+    /// Adds the process's table and statement counters to the node's cumulative statistics.
+    /// Response: `()`.
     Usage { counted: Counted },
-    /// [`crate::services::peers::Replies`]
+    /// Sends a request to the other nodes. Response: [`crate::services::peers::Replies`].
     AskCluster { request: crate::services::peers::Request },
-    /// [`locks::Routed`]
+    /// Sends a row or table lock request to a lock table. Response: [`locks::Routed`].
     Locks { target: locks::Target, request: locks::Request },
 }
 
 impl AsyncRequest {
-    /// As [`Request::only_reads`].
+    /// Whether the request has no effects, so that it can be retried after a lost connection.
     pub fn only_reads(&self) -> bool {
         matches!(self, AsyncRequest::Status { .. } | AsyncRequest::Reach { .. })
     }

@@ -39,7 +39,8 @@ struct Inner {
     histograms: DashMap<Key, Arc<Samples>>,
 }
 
-/// The process's recorder.
+/// The metrics recorder of a query processor process. It buffers metrics until they are sent to the
+/// node.
 #[derive(Clone, Default)]
 pub struct MetricsBuffer(Arc<Inner>);
 
@@ -61,7 +62,7 @@ impl Recorder for MetricsBuffer {
         Counter::from_arc(Arc::clone(&self.0.counters.entry(key.clone()).or_default()))
     }
 
-    /// Only the node sets gauges.
+    /// Gauges are ignored in a query processor process, because only the node sets them.
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
         Gauge::noop()
     }

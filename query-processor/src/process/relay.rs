@@ -29,10 +29,11 @@ use crate::session::state_sync::StateUpdate;
 use crate::settings::Settings;
 use crate::wire;
 
-/// Unanswered input that is kept for replay to another process. A longer message cannot be
-/// replayed.
+/// The maximum amount of unanswered client input that is kept for replay to another query processor
+/// process. A longer message cannot be replayed.
 const KEPT_BYTES: usize = 64 << 10;
-/// Reading pauses while this many bytes are buffered for the process or for the client.
+/// The relay stops reading more data while this many bytes wait to be written to the query
+/// processor process, or to the client.
 const WAITING_BYTES: usize = 64 << 10;
 /// The size of one read from the process.
 const READ_BYTES: usize = 64 << 10;
@@ -44,10 +45,12 @@ const CONTROL_RETRY: Duration = Duration::from_millis(1);
 /// ReadyForQuery with the status `I`: no transaction is open.
 const READY: &[u8] = b"Z\0\0\0\x05I";
 
-/// The client's input since the session was last idle.
+/// The input that the client has sent since its session was last idle. It is kept for replay to
+/// another query processor process.
 #[derive(Default)]
 struct Unanswered {
-    /// The offset of `kept` in the input that this process has received.
+    /// The offset at which `kept` begins, within all the client input that was sent to the current
+    /// query processor process.
     from: u64,
     sent: u64,
     kept: BytesMut,
@@ -64,7 +67,8 @@ impl Unanswered {
         }
     }
 
-    /// Discards the input up to offset `taken`, which the process has answered.
+    /// Discards the client's input up to offset `taken`, because the query processor process has
+    /// answered it.
     fn answered(&mut self, taken: u64) -> io::Result<()> {
         let count = taken.checked_sub(self.from).filter(|_| taken <= self.sent);
         let count = count.ok_or(io::ErrorKind::InvalidData)? as usize;
@@ -78,8 +82,8 @@ impl Unanswered {
         Ok(())
     }
 
-    /// Whether the unanswered input is less than one message, so that the process cannot have acted
-    /// on it.
+    /// Whether the client's unanswered input holds no complete message, so that the query processor
+    /// process cannot have acted on it.
     fn is_idle(&self) -> bool {
         !self.is_truncated && !has_complete_message(&self.kept)
     }
@@ -108,7 +112,8 @@ struct Relay {
     /// The session has been idle at least once, so `state` is complete and the startup messages
     /// were sent.
     has_been_idle: bool,
-    /// Pins the versions that the session's statements may read. `None` while it is idle.
+    /// Keeps garbage collection from removing the row versions that the session's statements may
+    /// read. `None` while the session is idle.
     snapshot_pin: Option<SnapshotPin>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
@@ -139,7 +144,8 @@ pub async fn serve(
     let _registration = Registration(Arc::clone(&child), process_id);
     let is_new = session_start == SessionStart::NewSession;
     if is_new {
-        // An earlier session with this process id may have ended without cleanup.
+        // Release the node's state for this process id, in case an earlier session with the same id
+        // ended without cleanup.
         child.services.session_ended(process_id);
     }
     if *child.ended.borrow() {
@@ -182,8 +188,8 @@ pub async fn serve(
     relay.end(end).await
 }
 
-/// Sends the process its end of a new channel. Returns the node's end, and the first message to
-/// write to it.
+/// Creates a socket pair for a session and sends one end to the query processor process. Returns
+/// the node's end, and the first message to write to it.
 async fn open(
     child: &Child,
     handle: &SessionHandle,
@@ -268,14 +274,15 @@ impl Relay {
             tokio::select! {
                 biased;
                 () = &mut signalled => {}
-                // Polled after `signalled` has registered, so a signal either wakes the task or is
-                // seen here.
+                // This branch is polled after `signalled` has registered its waker. So a cancel or
+                // stop request either wakes the task or is seen here.
                 () = std::future::poll_fn(|_| is_signalled(&handle, stop)) => {
                     self.pass_signals().await?;
                 }
                 written = write(&mut self.writer, &mut self.outgoing), if !self.outgoing.is_empty() => {
-                    // A processor that refuses a large message stops reading, but its error is
-                    // still to be relayed.
+                    // After a failed write, stop writing but keep reading. A query processor that
+                    // refuses a large message stops reading, and its error must still reach the
+                    // client.
                     if written.is_err() {
                         self.writer = None;
                     }
@@ -296,7 +303,8 @@ impl Relay {
         }
     }
 
-    /// Forwards the client's input to the process, together with the node's progress.
+    /// Forwards the client's input to the query processor process, together with the node's current
+    /// watermark and clock.
     fn forward(&mut self) {
         if self.connection.unread() == 0 || self.outgoing.len() >= WAITING_BYTES {
             return;
@@ -304,14 +312,14 @@ impl Relay {
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
         if self.snapshot_pin.is_none() && !self.unanswered.is_idle() {
-            // Pinned before the progress is read, so that no snapshot of the statement is older
-            // than the pin.
+            // Pin the watermark before it is read again for the message to the query processor, so
+            // that no snapshot of the statement is older than the pin.
             let storage = &self.child.services.storage;
             self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
         put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
-        // The socket nearly always has room, so the process can start without another turn of the
-        // loop.
+        // Try to write at once. The socket nearly always has room, so the query processor gets the
+        // input without waiting for the next iteration of the relay's loop.
         if let Some(writer) = &self.writer
             && let Ok(count) = writer.try_write(&self.outgoing)
         {
@@ -330,7 +338,8 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // The session's next commit may already be under way, and its entry must stay.
+        // Forget the session's recorded commit only if this update covers it. The session's next
+        // commit may already be under way, and must stay recorded.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {
@@ -395,14 +404,16 @@ impl Relay {
             self.connection.restore_input(self.unanswered.kept);
             return match self.has_been_idle {
                 true => Served::Detached(self.connection, self.state),
-                // Nothing has been sent to the client yet.
+                // The session never finished its startup, so nothing has been sent to the client,
+                // and another process can start it afresh.
                 false => Served::Refused(self.connection, self.state),
             };
         }
         if matches!(end, End::Lost) {
             let error = lost_process_error(&self.child, self.handle.process_id).await;
             let error = error.severity(Severity::Fatal);
-            // An error cannot be inserted in the middle of a message.
+            // Send the error only between frames. Otherwise the client may have received half of a
+            // message, and the error would corrupt it.
             if !self.frames.is_halfway() {
                 wire::error(&mut self.connection.output, &error, "", self.charset);
             }
@@ -418,8 +429,8 @@ impl Relay {
 /// committed.
 async fn lost_process_error(child: &Child, process_id: i32) -> SqlError {
     let mut ended = child.ended.subscribe();
-    // The channel closes before the process's exit is seen. If the process lives on, only the
-    // session has panicked.
+    // A closed channel may be noticed before the process's exit is, so wait for the exit. If the
+    // process lives on, only this session has panicked.
     let exited = async { ended.wait_for(|ended| *ended).await.is_ok() };
     if !tokio::time::timeout(DEATH_LIMIT, exited).await.unwrap_or(false) {
         return panicked();
@@ -461,7 +472,8 @@ async fn arrived(mailbox: Option<&Mailbox>) {
     }
 }
 
-/// Ready if a cancel or a stop reason has not been sent to the process yet.
+/// Returns `Ready` if the session has a cancel request, or a stop reason other than `sent`, that
+/// must be forwarded to its query processor process.
 fn is_signalled(handle: &SessionHandle, sent: StopReason) -> std::task::Poll<()> {
     match handle.is_cancelled() || handle.stop_reason() != sent {
         true => std::task::Poll::Ready(()),
@@ -474,7 +486,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_is_idle_only_with_less_than_one_unanswered_message() {
+    fn relayed_session_is_idle_only_if_no_complete_client_message_is_unanswered() {
         let mut unanswered = Unanswered::default();
         unanswered.sent(b"Q\0\0\0\x06x\0Q\0\0");
         assert!(!unanswered.is_idle());

@@ -27,7 +27,8 @@ impl Network {
     pub async fn call_back(&self, address: &str) -> Result<(), CallBackError> {
         let config = &self.inner.config;
         if self.inner.sockets.is_some() {
-            // Simulated sockets accept no connections before their node has joined.
+            // Skip the check in a simulation, where a node's sockets accept no connections before
+            // it has joined.
             return Ok(());
         }
         let address = config.address_overrides.get(address).map_or(address, String::as_str);

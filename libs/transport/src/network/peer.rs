@@ -30,11 +30,13 @@ use crate::service::Caller;
 
 /// How long a replaced connection is kept for its requests and streams.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// The drain limit of a relayed journal connection. It is short because journal streams never end
-/// by themselves, and commits are slower until the streams are reopened on the direct connection.
+/// How long a relayed journal connection stays open for its streams after it has been replaced. The
+/// time is short because journal streams never end by themselves, and commits are slower until the
+/// streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
-/// Probe intervals without an answer after which another path is tried.
+/// The number of unanswered pings, one per probe interval, after which another path to the peer is
+/// tried.
 const SILENT_PROBES: u32 = 3;
 /// A relayed connection is used for at least this many probe intervals before the direct path is
 /// tried again, because the direct path may be flapping.
@@ -81,7 +83,7 @@ impl Peer {
         self.node
     }
 
-    /// Skips the back-off before the next direct attempt.
+    /// Ends the current back-off delay, so that the next direct connection attempt starts at once.
     pub fn retry_now(&self) {
         self.retry_now.notify_one();
     }
@@ -90,7 +92,7 @@ impl Peer {
         *self.round_trip.lock()
     }
 
-    /// Why there is no connection, once an attempt has failed.
+    /// Why there is no connection; `None` unless the last connection attempt failed.
     pub fn connection_error(&self) -> Option<String> {
         match &*self.state.borrow() {
             State::Down(reason) => Some(reason.clone()),
@@ -123,8 +125,8 @@ impl Peer {
         }
     }
 
-    /// As [`Peer::try_send`], but waits for an attempt that is under way. Calls `send` at most
-    /// once.
+    /// Like [`Peer::try_send`], but waits for a connection attempt that is under way. Calls `send`
+    /// at most once.
     pub async fn send<T>(
         &self,
         send: impl Fn(&Arc<Link>, Path) -> Result<T, Refusal>,
@@ -195,8 +197,8 @@ impl Dialer {
             };
             let rotated = async {
                 changed(certificates).await;
-                // Let the previous connection finish draining first. If this node has too many
-                // connections open, the peer closes the oldest.
+                // Wait for the previously replaced connection to finish draining before opening
+                // another. If this node has too many connections open, the peer closes the oldest.
                 if let Some(draining) = draining.take() {
                     let _ = draining.await;
                 }
@@ -247,8 +249,8 @@ impl Dialer {
                 next = self.relayed_after(0) => next,
                 next = self.direct_after(2) => next,
             };
-            // A peer that resumes after a pause responds on both connections at about the same
-            // time, so check once more.
+            // Wait once more before giving up on the old connection. A peer that was only paused
+            // responds on the old and the new connection at about the same time.
             self.pause(1).await;
             if link.activity() == activity {
                 return next;
@@ -286,7 +288,8 @@ impl Dialer {
         loop {
             match self.dial().await {
                 Ok(established) => return (established, Path::Direct),
-                // The connection that is being replaced is still up, so the peer is not down.
+                // The dial failed, but the connection that is being replaced is still up, so do not
+                // mark the peer as down.
                 Err(_) if self.peer.path().is_some() => {}
                 Err(reason) => drop(self.peer.state.send_replace(State::Down(reason))),
             }

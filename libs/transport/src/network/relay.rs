@@ -29,7 +29,7 @@ use crate::service::{Caller, Service};
 use crate::sockets::Io;
 use crate::stream::Stream;
 
-/// The most that is copied at once.
+/// The maximum number of bytes that a relay copies at once.
 const CHUNK_BYTES: usize = 64 << 10;
 /// How long a search for a relay may take, in probe intervals.
 const SEARCH_PROBES: u32 = 4;

@@ -70,7 +70,7 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
 }
 
 #[tokio::test]
-async fn broken_link_is_relayed_until_it_heals() {
+async fn traffic_is_relayed_through_a_third_node_until_the_direct_link_heals() {
     for cut in [Fault::DropRequests, Fault::DropAnswers, Fault::Reset] {
         let (nodes, fault) = three_nodes().await;
         let one = &nodes[0].0;

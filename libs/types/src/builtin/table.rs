@@ -28,7 +28,7 @@ const fn row(
     }
 }
 
-/// A type whose array literals separate elements with `;`.
+/// Builds the entry of a type whose array literals separate elements with `;`.
 const fn semicolon(
     oid: u32,
     name: &'static str,

@@ -1,7 +1,8 @@
 //! PostgreSQL's default abbreviations of time zones: seconds east of UTC, and whether it is
 //! daylight saving time.
 
-/// Sorted by abbreviation.
+/// Each time zone abbreviation, with its offset in seconds east of UTC and whether it is daylight
+/// saving time. Sorted by abbreviation.
 pub(super) static ABBREVIATIONS: &[(&str, i32, bool)] = &[
     ("ACDT", 37800, true),
     ("ACSST", 37800, true),

@@ -60,7 +60,7 @@ pub fn timestamp_to_date(timestamp: i64) -> i32 {
     }
 }
 
-/// `None` for an infinite timestamp.
+/// The time of day of a timestamp; `None` if the timestamp is infinite.
 pub fn timestamp_to_time(timestamp: i64) -> Option<i64> {
     (!is_infinite_timestamp(timestamp)).then(|| split_timestamp(timestamp).1)
 }
@@ -129,8 +129,8 @@ pub fn timestamp_plus_interval(timestamp: i64, interval: &Interval) -> SqlResult
     )
 }
 
-/// Months and days are added to the local time, so that the hour stays when daylight saving time
-/// changes.
+/// Adds an interval to a `timestamptz`. Months and days are added to the local time, so that the
+/// hour stays the same across a daylight saving change.
 pub fn timestamptz_plus_interval(
     timestamp: i64,
     interval: &Interval,
@@ -220,7 +220,7 @@ pub fn time_difference(left: i64, right: i64) -> Interval {
     Interval { months: 0, days: 0, microseconds: left - right }
 }
 
-/// Negative years are BC.
+/// Implements `make_date`. Negative years are BC.
 pub fn make_date(year: i32, month: i32, day: i32) -> SqlResult<i32> {
     let wrong = || {
         SqlError::new(

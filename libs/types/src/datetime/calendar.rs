@@ -4,9 +4,9 @@ use super::DAY_MICROSECONDS;
 use crate::error::SqlError;
 use crate::sqlstate;
 
-/// 4714-11-24 BC, Julian day 0.
+/// The earliest valid date, 4714-11-24 BC or Julian day 0, in days since 2000-01-01.
 pub const MIN_DATE: i32 = -2_451_545;
-/// 5874897-12-31.
+/// The latest valid date, 5874897-12-31, in days since 2000-01-01.
 pub const MAX_DATE: i32 = 2_145_031_948;
 /// Julian day of 2000-01-01.
 pub const EPOCH_JULIAN_DAY: i32 = 2_451_545;
@@ -96,7 +96,7 @@ pub fn date_from_fields(year: i32, month: u32, day: u32) -> Option<i32> {
     (MIN_DATE..=MAX_DATE).contains(&days).then_some(days)
 }
 
-/// 0 is Sunday.
+/// The day of the week of a date, from 0 for Sunday to 6 for Saturday.
 pub fn day_of_week(date: i32) -> i32 {
     (i64::from(date) + 6).rem_euclid(7) as i32
 }

@@ -1,4 +1,5 @@
-//! Assigns the tokens of a date or time to fields. Each field may be given once.
+//! Assigns the tokens of a date or time literal to fields such as year and hour. Each field may be
+//! given only once.
 
 use super::calendar::days_from_fields;
 use super::format::{DAYS, MONTHS};
@@ -28,7 +29,7 @@ pub(super) enum Target {
 }
 
 pub(super) struct Decoded {
-    /// If present, all other fields are absent.
+    /// A special value such as `infinity`. If it is set, all other fields are absent.
     pub special: Option<Special>,
     /// Days since 2000-01-01.
     pub date: Option<i64>,
@@ -41,10 +42,10 @@ enum Keyword {
     Month(i32),
     Weekday,
     Special(Special),
-    /// Days from today.
+    /// A word such as `tomorrow`, as the number of days from today.
     Relative(i32),
     Midnight,
-    /// Hours to add on the 12-hour clock.
+    /// `AM` or `PM`, as the number of hours to add to a time on the 12-hour clock.
     Meridiem(i64),
     Era {
         is_bc: bool,
@@ -140,7 +141,7 @@ impl Fields {
         once(&mut self.zone, Zone::fixed(sign * offset(text)?))
     }
 
-    /// `hhmm` or `hhmmss`, with any fraction.
+    /// Parses a time written without separators, `hhmm` or `hhmmss`, with an optional fraction.
     fn packed_time(&mut self, text: &str) -> Result<(), Failure> {
         let (value, rest) = leading::<i64>(text).map_err(|_| Failure::Syntax)?;
         let value = match text.len() - rest.len() {
@@ -151,7 +152,7 @@ impl Fields {
         once(&mut self.time, clock_value([value / 10_000, value / 100 % 100, value % 100], rest)?)
     }
 
-    /// A year of two or more digits, then `mmdd`.
+    /// Parses a date written without separators: a year of two or more digits, then `mmdd`.
     fn packed_date(&mut self, text: &str) -> Result<(), Failure> {
         let (year, rest) = text.split_at(text.len() - 4);
         let kind = if year.len() == 2 { Year::Short } else { Year::Full };
@@ -159,7 +160,8 @@ impl Fields {
         self.set_date(kind(leading(year)?.0), rest / 100, rest % 100)
     }
 
-    /// One number of a date. Its meaning follows from the fields so far and `DateStyle`.
+    /// Assigns one number of a date to the year, month or day, depending on which of them are
+    /// already set and on `DateStyle`.
     fn date_number(&mut self, text: &str) -> Result<(), Failure> {
         let (value, "") = leading::<i32>(text)? else { return Err(Failure::Syntax) };
         let is_long = text.len() > 2;
@@ -183,7 +185,7 @@ impl Fields {
         Ok(())
     }
 
-    /// A whole date with separators.
+    /// Parses a complete date whose fields are joined by punctuation, such as `2024-01-08`.
     fn joined_date(&mut self, text: &str) -> Result<(), Failure> {
         let parts =
             text.split(|next: char| !next.is_ascii_alphanumeric()).filter(|part| !part.is_empty());

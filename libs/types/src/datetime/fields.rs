@@ -136,7 +136,7 @@ pub fn extract_timetz(field: &str, time: i64, west: i32) -> SqlResult<Option<Num
     part.map(Some).ok_or_else(|| not_supported(field, name))
 }
 
-/// Fields of a local timestamp, except those of its zone and the epoch.
+/// Extracts a field from a local timestamp. The time zone fields and `epoch` are not handled here.
 fn timestamp_part(unit: Unit, timestamp: i64) -> SqlResult<Option<Numeric>> {
     let (date, time) = split_timestamp(timestamp);
     if unit == Unit::Julian {

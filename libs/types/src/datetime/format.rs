@@ -37,7 +37,7 @@ fn write_padded<const WIDTH: usize>(number: i64, out: &mut String) {
     let _ = write!(out, "{number:0WIDTH$}");
 }
 
-/// `hh:mm:ss` and the fraction without trailing zeros.
+/// Writes a time of day as `hh:mm:ss`, followed by the fraction without trailing zeros.
 pub fn format_time(time: i64, out: &mut String) {
     write_padded::<2>(time / HOUR_MICROSECONDS, out);
     for unit in [MINUTE_MICROSECONDS, SECOND_MICROSECONDS] {
@@ -55,7 +55,7 @@ pub(super) fn write_fraction(microseconds: i64, out: &mut String) {
     }
 }
 
-/// `+hh[:mm[:ss]]`.
+/// Writes a UTC offset as `+hh[:mm[:ss]]`.
 pub(super) fn write_offset(seconds_east: i32, out: &mut String) {
     let size = seconds_east.unsigned_abs();
     out.push(if seconds_east < 0 { '-' } else { '+' });

@@ -140,7 +140,8 @@ pub fn parse_interval(text: &str, modifier: i32, format: IntervalFormat) -> SqlR
     )
 }
 
-/// `[@] 1 year 2-3 4 days 05:06:07.8 ago`. Read backwards, because a unit follows its number.
+/// Parses an interval in PostgreSQL's own format, such as `@ 1 year 2-3 4 days 05:06:07.8 ago`. The
+/// tokens are read backwards, because a unit follows its number.
 fn parse_units(text: &str, field_bits: i32, format: IntervalFormat) -> Result<Sum, Failure> {
     let mut list = tokens(text, |_, _| false)?;
     let is_ago = list.last() == Some(&Token::Word("ago"));

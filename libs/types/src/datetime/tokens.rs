@@ -18,12 +18,12 @@ pub(super) enum Failure {
 pub(super) enum Token<'a> {
     /// Digits with at most one decimal point.
     Number(&'a str),
-    /// Digits with colons.
+    /// A time written as digits with colons, such as `12:30:00`.
     Clock(&'a str),
     /// Parts joined by punctuation: a date, a zone name, or a packed time with an offset.
     Compound(&'a str),
     Word(&'a str),
-    /// A number, clock or word after a sign, which is 1 or -1.
+    /// A sign (1 or -1) and the number, time or word that follows it.
     Signed(i32, &'a str),
 }
 
@@ -120,7 +120,7 @@ pub(super) fn clock_value([hours, minutes, seconds]: [i64; 3], rest: &str) -> Re
         .ok_or(Failure::Field)
 }
 
-/// `hh:mm`, `hh:mm:ss[.f]` or `mm:ss.f` in microseconds.
+/// Parses `hh:mm`, `hh:mm:ss[.f]` or `mm:ss.f`, and returns it in microseconds.
 pub(super) fn clock(text: &str) -> Result<i64, Failure> {
     let (first, rest) = leading(text)?;
     let (second, rest) = leading(rest.strip_prefix(':').ok_or(Failure::Syntax)?)?;

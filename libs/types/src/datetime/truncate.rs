@@ -14,7 +14,8 @@ use crate::Interval;
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// The unit to truncate to; `None` also for fields that only `extract` accepts.
+/// Parses the unit of `date_trunc`. `None` for an unknown name, and for a field that only `extract`
+/// accepts.
 fn precision(name: &str) -> Option<Unit> {
     Unit::parse(name).filter(|unit| {
         !matches!(
@@ -47,7 +48,8 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<SqlResult<i64>> {
         return Some(Ok(timestamp - time % length));
     }
     let (year, month, _) = date_fields(date);
-    // The first year of the century or millennium, which count from year 1.
+    // Returns the first year of the century or millennium. These periods begin at years 1, 101, and
+    // so on.
     let period = |length: i32| (year - 1).div_euclid(length) * length + 1;
     let first_of = |year: i32, month: u32| days_from_fields(year.into(), month, 1);
     let day = match unit {
@@ -117,7 +119,7 @@ pub fn truncate_interval(unit: &str, interval: &Interval) -> SqlResult<Interval>
     Ok(result)
 }
 
-/// `date_bin`.
+/// Implements `date_bin`: rounds `timestamp` down to a multiple of `stride`, counted from `origin`.
 pub fn bin_timestamp(stride: &Interval, timestamp: i64, origin: i64) -> SqlResult<i64> {
     if is_infinite_timestamp(timestamp) {
         return Ok(timestamp);

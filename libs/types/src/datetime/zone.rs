@@ -30,7 +30,7 @@ enum Rules {
     Abbreviation(TimeZone),
 }
 
-/// The zone that a name last resolved to.
+/// A one-entry cache: the last zone name that was looked up, and its zone.
 type Cache = RefCell<Option<(String, Zone)>>;
 
 thread_local! {
@@ -38,11 +38,12 @@ thread_local! {
     static LAST_SETTING: Cache = const { RefCell::new(None) };
 }
 
-/// The Gregorian calendar repeats every 400 years, weekdays included.
+/// The length of 400 years, after which the Gregorian calendar repeats, weekdays included.
 const CYCLE_MICROSECONDS: i64 = 146_097 * super::DAY_MICROSECONDS;
-/// POSIX offsets are shorter than a week.
+/// The largest number of hours in the offset of a POSIX zone: less than a week.
 const MAX_POSIX_HOURS: i32 = 167;
-/// Applies to a POSIX zone that names daylight saving time without dates.
+/// The transition dates, those of the US, for a POSIX zone that names daylight saving time without
+/// giving dates.
 const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
 /// How many transitions are searched for the last use of an abbreviation.
 const MAX_TRANSITIONS: usize = 4;
@@ -230,7 +231,7 @@ impl Zone {
         }
     }
 
-    /// `CET`, or a numeric form where there is no name.
+    /// The zone's abbreviation at an instant, such as `CET`, or a numeric offset if it has none.
     pub fn abbreviation_at(&self, timestamptz: i64) -> String {
         match &self.rules {
             Rules::Fixed(_) | Rules::Abbreviation(_) => {

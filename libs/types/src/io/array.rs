@@ -6,7 +6,7 @@ use crate::numeric::is_space;
 use crate::oid::Oid;
 use crate::{Array, ArrayDimension, Datum, sqlstate};
 
-/// PostgreSQL's limit.
+/// The maximum number of dimensions of an array, as in PostgreSQL.
 pub const MAX_DIMENSIONS: usize = 6;
 /// PostgreSQL's limit on the number of elements: 1 GB of pointers.
 const MAX_ELEMENTS: usize = 134_217_727;
@@ -114,7 +114,7 @@ impl Reader<'_> {
         })
     }
 
-    /// `[1:2][0:3]=`.
+    /// Parses the optional bounds before an array literal, such as `[1:2][0:3]=`.
     fn bounds(&mut self) -> SqlResult<Vec<ArrayDimension>> {
         let mut bounds = Vec::new();
         loop {

@@ -22,7 +22,7 @@ use crate::{Array, ArrayDimension, Datum, Interval, datetime, sqlstate, vector};
 
 /// Version byte of `jsonb`'s binary form.
 const JSONB_VERSION: u8 = 1;
-/// Families in the binary form of `inet`.
+/// The address family codes in the binary form of `inet`.
 const FAMILY_V4: u8 = 2;
 const FAMILY_V6: u8 = 3;
 /// Flags of a range's binary form.
@@ -186,7 +186,7 @@ fn send_range(range: &Range, formats: &Formats, out: &mut BytesMut) -> SqlResult
     Ok(())
 }
 
-/// `value` reads one bound with its length.
+/// Reads the binary form of a range. `value` reads one length-prefixed bound.
 fn receive_range(
     element: Oid,
     reader: &mut Reader<'_>,
@@ -583,7 +583,7 @@ pub fn receive_bounds(
     if reader.0.is_empty() { Ok(datum) } else { Err(wrong_format()) }
 }
 
-/// A member's bytes; `None` is NULL.
+/// Reads the length-prefixed bytes of one array element or record field; `None` for NULL.
 fn take_member<'a>(reader: &mut Reader<'a>) -> SqlResult<Option<&'a [u8]>> {
     match reader.i32()? {
         -1 => Ok(None),

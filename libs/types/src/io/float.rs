@@ -35,7 +35,7 @@ fn write_special(value: f64, out: &mut String) -> bool {
     true
 }
 
-/// `%.{precision}g`.
+/// Writes `value` like C's `%g` with `precision` significant digits.
 fn write_rounded(value: f64, precision: i32, out: &mut String) {
     let scientific = format!("{:.*e}", (precision - 1) as usize, value);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

@@ -6,7 +6,8 @@ use crate::formats::ByteaFormat;
 use crate::numeric::trim;
 use crate::sqlstate;
 
-/// Unique prefixes of true, false, yes, no, on, off, and 1 and 0, in any case.
+/// Parses a Boolean: `1`, `0`, or an unambiguous prefix of `true`, `false`, `yes`, `no`, `on` or
+/// `off`, in any case.
 pub fn parse_bool(text: &str) -> SqlResult<bool> {
     let word = trim(text).to_ascii_lowercase();
     let prefix = |of: &str| !word.is_empty() && of.starts_with(&word);
@@ -99,7 +100,7 @@ fn float_body<'a>(text: &'a str, type_name: &str) -> SqlResult<Result<&'a str, f
     Ok(Ok(body))
 }
 
-/// A float as C writes it in base 16: `0x1F`, `-0x1.8p3`.
+/// Parses a float in C's hexadecimal notation, such as `0x1F` or `-0x1.8p3`.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -183,7 +184,8 @@ pub fn parse_float4(text: &str) -> SqlResult<f32> {
     Ok(value)
 }
 
-/// Both input formats: `\x` and pairs of hexadecimal digits, or text with escapes.
+/// Parses `bytea` in either input format: `\x` followed by pairs of hexadecimal digits, or text
+/// with backslash escapes.
 pub fn parse_bytea(text: &str) -> SqlResult<Vec<u8>> {
     let Some(digits) = text.strip_prefix("\\x") else {
         return parse_escaped(text);

@@ -24,7 +24,7 @@ fn show(type_oid: Oid, datum: &Datum) -> String {
 }
 
 #[test]
-fn text_and_binary_forms_round_trip() {
+fn sql_values_round_trip_through_text_and_binary_forms() {
     for (type_oid, text, expected) in [
         (oid::BOOL, " TRUE ", "t"),
         (oid::BOOL, "of", "f"),
@@ -80,7 +80,7 @@ fn text_and_binary_forms_round_trip() {
 }
 
 #[test]
-fn input_errors_match_postgresql() {
+fn type_input_errors_match_postgresql() {
     for (type_oid, text, modifier, state, message) in [
         (oid::INT4, "x", -1, "22P02", "invalid input syntax for type integer: \"x\""),
         (oid::INT4, "", -1, "22P02", "invalid input syntax for type integer: \"\""),
@@ -119,7 +119,7 @@ fn input_errors_match_postgresql() {
 }
 
 #[test]
-fn length_modifiers_pad_and_truncate() {
+fn char_and_varchar_length_modifiers_pad_and_truncate() {
     let fit = |type_oid, text: &str, modifier, explicit| {
         let datum = apply_modifier(type_oid, Datum::text(text), modifier, explicit).expect("fits");
         show(type_oid, &datum)

@@ -189,7 +189,7 @@ fn parse_unsigned(text: &str, name: &str) -> SqlResult<u64> {
     u64::from_str_radix(digits, radix).map_err(|_| super::out_of_range(name, text))
 }
 
-/// `16/B374D848`.
+/// Parses a `pg_lsn`, such as `16/B374D848`.
 fn parse_lsn(text: &str) -> SqlResult<u64> {
     let half = |part: &str| {
         let plain = (1..=8).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_hexdigit());
@@ -217,7 +217,8 @@ fn parse_oid(text: &str, name: &str) -> SqlResult<Oid> {
     Ok(value as u32)
 }
 
-/// 32 digits, with hyphens after any group of four, in braces or not.
+/// Parses a UUID: 32 hexadecimal digits, optionally in braces. A hyphen may follow any group of
+/// four digits.
 fn parse_uuid(text: &str) -> SqlResult<Uuid> {
     let wrong = || invalid_syntax("uuid", text);
     let body = match text.strip_prefix('{') {
@@ -399,7 +400,8 @@ fn write_oid(type_oid: Oid, value: Oid, out: &mut String) {
     }
 }
 
-/// `(1,"a b",)`: null is empty, quotes and backslashes are doubled.
+/// Writes a record such as `(1,"a b",)`. A NULL field is empty, and quotes and backslashes are
+/// doubled.
 fn write_record(fields: &[(Oid, Datum)], formats: &Formats, out: &mut String) {
     out.push('(');
     for (index, (type_oid, datum)) in fields.iter().enumerate() {

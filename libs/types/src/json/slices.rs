@@ -8,7 +8,8 @@ use crate::error::SqlResult;
 /// The top level of a `json` value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parts<'a> {
-    /// Keys without escapes, in the order written.
+    /// An object's members in the order written: each key with its escapes decoded, and the source
+    /// text of its value.
     Object(Vec<(String, &'a str)>),
     Array(Vec<&'a str>),
     Scalar(&'a str),
@@ -63,7 +64,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The value `path` leads to, each step a key or an index of an array.
+/// The source text of the value at `path`, in which each step is an object key or an array index.
 pub fn at_path<'a, S: AsRef<str>>(text: &'a str, path: &[S]) -> SqlResult<Option<&'a str>> {
     let mut value = text.trim_matches([' ', '\t', '\n', '\r']);
     for step in path {

@@ -102,7 +102,7 @@ fn jsonb_path_lookup_and_containment_match_postgresql() {
 }
 
 #[test]
-fn json_parts_preserve_source_text() {
+fn extracted_json_members_keep_their_source_text() {
     use super::slices::{Parts, at_path, parts};
     let text = r#" {"a" : [1 , 2.0], "\u0062":{ } } "#;
     let Ok(Parts::Object(members)) = parts(text) else { panic!("an object") };

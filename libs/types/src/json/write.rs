@@ -29,7 +29,7 @@ pub fn write_string(text: &str, out: &mut String) {
 }
 
 impl Json {
-    /// As jsonb prints: `{"a": 1, "b": [1, 2]}`.
+    /// Writes the value as PostgreSQL prints `jsonb`: `{"a": 1, "b": [1, 2]}`.
     pub fn write(&self, out: &mut String) {
         limits::check();
         match self {
@@ -68,7 +68,7 @@ impl Json {
         }
     }
 
-    /// As `jsonb_pretty` prints.
+    /// Writes the value with indentation, as `jsonb_pretty` does.
     pub fn write_pretty(&self, out: &mut String) {
         self.write_indented(0, out);
     }

@@ -99,7 +99,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// An expression or a predicate.
+    /// Parses an expression or a predicate.
     fn any(&mut self) -> SqlResult<Node> {
         self.deeper()?;
         let mut left = self.conjunction()?;

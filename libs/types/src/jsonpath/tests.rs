@@ -10,7 +10,7 @@ fn canonical(text: &str) -> String {
 }
 
 #[test]
-fn paths_are_printed_as_postgresql_prints_them() {
+fn jsonpath_output_matches_postgresql() {
     for (text, expected) in [
         ("$", "$"),
         ("strict $", "strict $"),

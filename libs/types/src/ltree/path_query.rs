@@ -8,7 +8,8 @@ use crate::{SqlError, SqlResult, sqlstate};
 pub struct PathQuery<'a>(Vec<Level<'a>>);
 
 struct Level<'a> {
-    /// Empty for `*`.
+    /// The label patterns that this level accepts, separated by `|` in the query. Empty for `*`,
+    /// which accepts any label.
     alternatives: Vec<LabelPattern<'a>>,
     is_negated: bool,
     /// The minimum and maximum number of labels to match; `None` matches exactly one.
@@ -60,7 +61,8 @@ impl<'a> PathQuery<'a> {
     /// labels.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
-        // Every number of leading labels that the levels so far can match, in ascending order.
+        // `reached` holds, in ascending order, each possible number of leading path labels that the
+        // pattern's levels so far can match.
         let mut reached = vec![0];
         for level in &self.0 {
             limits::check();

@@ -6,7 +6,7 @@ use std::fmt;
 use super::{LabelPattern, Reader, labels};
 use crate::SqlResult;
 
-/// Bounds the height of the tree.
+/// The maximum number of terms in an `ltxtquery`, which bounds the height of its tree.
 const MAX_TERMS: usize = 4_000;
 
 pub struct TextQuery<'a>(Node<'a>);

@@ -51,12 +51,12 @@ fn from_rounded(value: f64, precision: usize) -> Numeric {
 }
 
 impl Numeric {
-    /// As PostgreSQL casts: 15 significant digits.
+    /// Converts a `double precision` value, keeping 15 significant digits like PostgreSQL's cast.
     pub fn from_f64(value: f64) -> Numeric {
         from_rounded(value, 15)
     }
 
-    /// As PostgreSQL casts: 6 significant digits.
+    /// Converts a `real` value, keeping 6 significant digits like PostgreSQL's cast.
     pub fn from_f32(value: f32) -> Numeric {
         from_rounded(value.into(), 6)
     }
@@ -73,7 +73,8 @@ impl Numeric {
         rounded.as_parts().map(|(value, _)| value).ok_or_else(|| out_of_range(type_name))
     }
 
-    /// Rounds half away from zero; 22003 "smallint out of range".
+    /// Converts to `smallint`, rounding half away from zero. Fails with 22003 if it is out of
+    /// range.
     pub fn to_i16(&self) -> SqlResult<i16> {
         i16::try_from(self.to_integer("smallint")?).map_err(|_| out_of_range("smallint"))
     }
@@ -86,7 +87,7 @@ impl Numeric {
         i64::try_from(self.to_integer("bigint")?).map_err(|_| out_of_range("bigint"))
     }
 
-    /// Fails with 22003 above 35 digits.
+    /// Converts to an integer. Fails with 22003 if the result has more than 35 digits.
     pub fn to_i128(&self) -> SqlResult<i128> {
         self.to_integer("numeric")
     }

@@ -8,7 +8,8 @@ pub(crate) const GROUP_BASE: u32 = 10_000;
 pub(crate) const GROUP_DIGITS: i32 = 4;
 const POWERS: [u16; 4] = [1_000, 100, 10, 1];
 
-/// Groups, the most significant first. Small numbers stay on the stack.
+/// The four-digit groups of a number, the most significant first. Those of a small number need no
+/// heap allocation.
 pub type GroupVec = SmallVec<[u16; 16]>;
 
 /// `±Σ groups[i] · 10000^(weight − i)`, shown with `scale` digits after the point.
@@ -62,7 +63,8 @@ impl Digits {
         for &group in &self.groups {
             mantissa = mantissa.checked_mul(i128::from(GROUP_BASE))?.checked_add(group.into())?;
         }
-        // The distance in decimal places from the last stored digit to the last digit of the scale.
+        // The power of ten by which the stored digits must be multiplied, so that the mantissa has
+        // exactly `scale` fractional digits.
         let shift = self.lowest_exponent() * GROUP_DIGITS + i32::from(self.scale);
         let power = 10_i128.checked_pow(shift.unsigned_abs())?;
         mantissa = if shift >= 0 { mantissa.checked_mul(power)? } else { mantissa / power };
@@ -89,18 +91,20 @@ impl Digits {
         }
     }
 
-    /// The group exponent of the last group.
+    /// The place of the last four-digit group, as a power of 10,000.
     fn lowest_exponent(&self) -> i32 {
         self.weight - self.groups.len() as i32 + 1
     }
 
-    /// The group at an exponent, zero outside of what is stored.
+    /// The four-digit group with the place value 10,000^`exponent`; zero if it is outside the
+    /// stored groups.
     pub fn group_at(&self, exponent: i32) -> u16 {
         let index = self.weight - exponent;
         usize::try_from(index).ok().and_then(|index| self.groups.get(index)).copied().unwrap_or(0)
     }
 
-    /// The power of ten of the first digit; the number must be stripped.
+    /// The power of ten of the first digit. Leading zero groups must have been removed with
+    /// `strip`.
     pub fn leading_exponent(&self) -> i32 {
         let first = self.groups.first().copied().unwrap_or(1).max(1);
         self.weight * GROUP_DIGITS + first.ilog10() as i32
@@ -248,7 +252,8 @@ impl Digits {
         quotient
     }
 
-    /// The quotient, truncated at least one group past `scale`. `other` must not be zero.
+    /// The quotient `self / other`, computed to at least one four-digit group beyond `scale` and
+    /// truncated there. `other` must not be zero.
     fn quotient(&self, other: &Digits, scale: i32) -> Digits {
         if self.is_zero() {
             return Digits::zero(scale);

@@ -9,7 +9,8 @@ use crate::sqlstate;
 const MAX_FACTORIAL: i64 = 32_177;
 
 impl Numeric {
-    /// To `scale` digits after (or, if negative, before) the point, half away from zero.
+    /// Rounds half away from zero to `scale` digits after the point, or before it if `scale` is
+    /// negative.
     pub fn round(&self, scale: i32) -> SqlResult<Numeric> {
         self.round_to_scale(scale.clamp(-MAX_SCALE - 120_000, MAX_SCALE))
     }
@@ -165,8 +166,9 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
         }
     }
     root.round(scale);
-    // Double rounding can misplace a root near a midpoint. Comparing the squared midpoints with the
-    // input corrects that.
+    // Rounding an already rounded root can give the wrong last digit when the root is near the
+    // midpoint of two results. Correct that by comparing the squares of the midpoints with the
+    // input.
     let unit = Digits::from_mantissa(1, scale.max(0) as u16);
     let half_unit = unit.mul(&half, working);
     let is_above = |midpoint: Digits| midpoint.mul(&midpoint, 2 * working).compare(&value).is_gt();

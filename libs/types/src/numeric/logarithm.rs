@@ -76,7 +76,7 @@ pub(super) fn logarithm_exponent(value: &Digits) -> i32 {
     }
     let (low, high) = (Digits::from_mantissa(9, 1), Digits::from_mantissa(11, 1));
     if value.compare(&low).is_ge() && value.compare(&high).is_le() {
-        // ln(1 + x) is about x.
+        // The value is near 1, so use the approximation ln(1 + x) ≈ x.
         let mut rest = value.sub(&Digits::from_mantissa(1, 0));
         rest.strip();
         return match rest.groups.first() {

@@ -66,7 +66,7 @@ fn numeric_round_trips_through_text_and_binary() {
 }
 
 #[test]
-fn arithmetic_gives_postgresql_scales() {
+fn numeric_arithmetic_gives_postgresql_result_scales() {
     let add = Numeric::add;
     type Operation = fn(&Numeric, &Numeric) -> SqlResult<Numeric>;
     let cases: [(Operation, &str, &str, &str); 24] = [
@@ -151,7 +151,7 @@ fn numeric_rounding_matches_postgresql() {
 }
 
 #[test]
-fn functions_give_postgresql_digits() {
+fn numeric_sqrt_exp_log_and_power_match_postgresql() {
     assert_eq!(number("2").sqrt().expect("positive").to_string(), "1.414213562373095");
     assert_eq!(number("144").sqrt().expect("positive").to_string(), "12.000000000000000");
     assert_eq!(number("1").exp().expect("small").to_string(), "2.7182818284590452");
@@ -177,7 +177,7 @@ fn functions_give_postgresql_digits() {
 }
 
 #[test]
-fn order_and_hash_ignore_trailing_zeros() {
+fn numeric_order_and_hash_ignore_trailing_zeros() {
     let ascending = ["-Infinity", "-1e50", "-1", "0", "0.5", "1", "1.5", "1e40", "Infinity", "NaN"];
     for (index, left) in ascending.iter().enumerate() {
         for (other, right) in ascending.iter().enumerate() {

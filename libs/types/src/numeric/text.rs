@@ -29,7 +29,7 @@ pub(crate) fn trim(text: &str) -> &str {
 }
 
 impl Numeric {
-    /// 22P02 "invalid input syntax for type numeric".
+    /// Parses the text form. Invalid syntax fails with 22P02.
     pub fn parse(text: &str) -> SqlResult<Numeric> {
         let body = trim(text);
         let (negative, rest) = match body.as_bytes().first() {
@@ -62,7 +62,8 @@ fn special(word: &str, negative: bool, signed: bool) -> Option<Numeric> {
         .then(|| if negative { Numeric::negative_infinity() } else { Numeric::infinity() })
 }
 
-/// Takes digits with single underscores between them.
+/// Appends the digits at `position` to `into`, and advances past them. A single underscore is
+/// allowed between two digits.
 fn take_digits(bytes: &[u8], position: &mut usize, into: &mut Vec<u8>) -> Option<()> {
     while let Some(&byte) = bytes.get(*position) {
         limits::check();
@@ -135,7 +136,7 @@ fn assemble(digits: &[u8], scale: i64, negative: bool) -> SqlResult<Numeric> {
         let mantissa = mantissa * 10_i128.pow((-scale).max(0) as u32);
         return Ok(Numeric::small(if negative { -mantissa } else { mantissa }, shown as u16));
     }
-    // Four digits make a group, counted from the point.
+    // Split the decimal digits into groups of four, aligned at the decimal point.
     let Some(first) = digits.iter().position(|&digit| digit != 0) else {
         return Ok(Numeric::small(0, shown as u16));
     };

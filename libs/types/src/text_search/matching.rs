@@ -3,7 +3,8 @@
 use super::query::{Operand, Query};
 use super::vector::Vector;
 
-/// The ascending positions of an operand in a document; `None` if it occurs at unknown positions.
+/// Returns the ascending positions at which a query word occurs in the document, or `None` if it
+/// occurs but its positions are unknown.
 pub type Lookup<'a> = &'a dyn Fn(&Operand) -> Option<Vec<i32>>;
 
 /// The `@@` operator. A lexeme without positions matches regardless of the weights in the query.
@@ -54,7 +55,8 @@ impl MatchPositions {
     }
 }
 
-/// `None` if the answer depends on unknown positions.
+/// The positions at which `query` matches the document. `None` if they depend on a word whose
+/// positions are unknown.
 pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<MatchPositions> {
     limits::check();
     let (left, right) = match query {

@@ -5,8 +5,8 @@ use super::{Query, Vector};
 use crate::{Oid, oid};
 
 impl Vector {
-    /// Vectors order by the size of PostgreSQL's stored form, then by lexemes, with positions in
-    /// descending order.
+    /// A key whose byte order is PostgreSQL's order of `tsvector` values: by the size of
+    /// PostgreSQL's stored form, then by lexemes, with positions in descending order.
     pub fn sort_key(&self) -> Vec<u8> {
         let bytes = self.lexemes.iter().fold(0, |at, lexeme| match lexeme.positions.len() {
             0 => at + lexeme.word.len(),

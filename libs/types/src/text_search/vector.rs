@@ -205,7 +205,7 @@ impl Reader<'_> {
             }
             self.rest = &self.rest[digits..];
             let mut weight = 0;
-            // D is the default, so another letter may follow it.
+            // Weight D equals the default of 0, so another weight letter may follow it.
             while weight == 0 {
                 weight = match self.rest.bytes().next().map(|byte| byte.to_ascii_lowercase()) {
                     Some(b'a' | b'*') => 3,

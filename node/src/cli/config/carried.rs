@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_start_option_has_a_class_for_blue_green() {
+    fn every_start_option_is_classified_for_blue_green_deployments() {
         let root = command();
         let start = root.find_subcommand(START).expect("it exists");
         let mut defined = Vec::from_iter(super::super::options(start).map(|(name, _)| name));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn launch_options_prefer_flags_then_variables_then_file() {
+    fn options_of_another_process_prefer_flags_then_environment_then_config_file() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let file = "cache = \"1GiB\"\nrow_cache = \"1GiB\"\nconcurrency = \"locking\"\n";
         std::fs::write(folder.path().join("node.toml"), file).expect("writable");

@@ -43,7 +43,7 @@ pub struct Setting {
     pub flags: Vec<OsString>,
 }
 
-/// A key that names an option of `command`.
+/// A key of the configuration file that names an option of `command`, with its value and line.
 struct Entry<'a> {
     command: &'a Command,
     option: &'a Arg,
@@ -247,15 +247,16 @@ fn scalar(value: &DeValue<'_>) -> Result<String, String> {
     }
 }
 
-/// Runs the option's parser on this flag alone, so that its error can be given a line.
+/// Runs the option's parser on this flag alone, so that an error can name the line of the
+/// configuration file.
 fn validate(name: &str, option: &Arg, flag: &OsString) -> Result<(), String> {
     let alone = Arg::new("value")
         .long(name.to_owned())
         .value_parser(option.get_value_parser().clone())
         .value_delimiter(option.get_value_delimiter());
     let parsed = Command::new("").no_binary_name(true).arg(alone).try_get_matches_from([flag]);
-    // A DNS failure is not an error in the file. The second pass reports it, with an exit code that
-    // lets a service manager retry.
+    // A DNS failure is not an error in the file, so ignore it here. It is reported when the whole
+    // command line is parsed, with an exit code that lets a service manager retry.
     if parsed.as_ref().is_err_and(|error| crate::cli::address::failed_lookup(error).is_some()) {
         return Ok(());
     }

@@ -68,7 +68,7 @@ fn config_accepts_toml_types_and_flags_override_it() {
 }
 
 #[test]
-fn byte_order_marks_and_line_endings_do_not_matter() {
+fn config_file_accepts_byte_order_marks_utf16_and_any_line_ending() {
     let text = "\u{feff}# caf\u{e9}\r\ncache = '2k'\r\n";
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for contents in [text.as_bytes(), text.replace('\n', "").as_bytes(), &utf16] {
@@ -103,7 +103,7 @@ fn config_error_names_line_and_fix() {
 }
 
 #[test]
-fn other_commands_take_only_keys_shared_with_start() {
+fn other_commands_take_only_the_config_keys_they_share_with_quorate_start() {
     let file = b"data-dir = 'data'\ninsecure = true\nhttp-addr = '0.0.0.0'\n[sql]\nuser = 'ann'";
     let described = |arguments: &[&str]| run(file, arguments).expect("valid").1;
     let data_dir = "data-dir = \"DIR/data\"  # file, line 1";

@@ -70,7 +70,8 @@ pub struct TransactionOptions {
     pub advisory_lock_lease: Duration,
 }
 
-/// At most 64 MiB, because the writes that have not spilled must fit one journal entry.
+/// Parses `--transaction-memory`. The limit is 64 MiB, because the writes that have not spilled to
+/// disk must fit one journal entry.
 fn parse_memory(text: &str) -> Result<u64, String> {
     let size = parse_size(text).map_err(|error| error.to_string())?;
     (1 << 10..=64 << 20)

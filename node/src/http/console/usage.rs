@@ -6,10 +6,12 @@ use web_console::history::Usage;
 
 use crate::http::NodeStatus;
 
-/// The unit of times in `/proc`, whatever the kernel's own tick is.
+/// The unit of CPU times in `/proc` (`USER_HZ`), which does not depend on the kernel's own tick
+/// rate.
 const TICK: Duration = Duration::from_millis(10);
 
-/// `None` where there is no `/proc`.
+/// The CPU time and memory of the node and its query processor processes. `None` on a system
+/// without `/proc`.
 pub fn measure(status: &NodeStatus) -> Option<Usage> {
     let own = std::process::id();
     let (mut cpu, mut memory_bytes) = of_process(own)?;

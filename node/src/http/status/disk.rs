@@ -35,7 +35,8 @@ fn take_sample(latest: &Mutex<Sample>, space: &SpaceGuard, storage: &Storage) {
 }
 
 impl DiskSamples {
-    /// Samples on a thread of its own, which does not keep storage open.
+    /// Starts a thread that samples disk usage. The thread holds `storage` only weakly, so it does
+    /// not keep storage open.
     pub fn start(space: Arc<SpaceGuard>, storage: &Arc<Storage>) -> Result<DiskSamples, Exit> {
         let latest = Arc::new(Mutex::new(Sample::default()));
         take_sample(&latest, &space, storage);

@@ -23,7 +23,8 @@ use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
 use crate::transaction::BULK_BYTES;
 
-/// The size of a batch in a cluster, where a commit must cross a slow link before its votes expire.
+/// The size of one bulk-load commit in a multi-node cluster. The commit must be small enough to
+/// cross a slow link before its votes expire.
 const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
@@ -76,7 +77,7 @@ pub struct Batches {
     sorted: SortedPairs,
     relation: Arc<Relation>,
     batch_bytes: Threshold,
-    /// The size of the batches so far.
+    /// The total size of the batches returned so far, in bytes.
     done_bytes: usize,
     last_key: Vec<u8>,
 }
@@ -120,22 +121,23 @@ impl Batches {
         Ok(lengths.into_iter().map(write).collect())
     }
 
-    /// Whether `key` is in a unique index. In other indexes a repeated key is the same entry twice.
+    /// Whether `key` belongs to a unique index. In any other index, a repeated key is just the same
+    /// entry twice, not a violation.
     fn is_unique(&self, key: &[u8]) -> bool {
         let is_in = |number| key.starts_with(&prefix(self.relation.table_id, number));
         is_in(PRIMARY_INDEX)
             || self.relation.indexes.iter().any(|index| index.unique && is_in(index.number))
     }
 
-    /// The unique violation for the duplicate key that stopped the batches, if any. The last batch
-    /// must be visible to `environment`.
+    /// If batching stopped at a duplicate key, returns the unique violation for that key.
+    /// `environment` must see the writes of the last batch.
     pub fn duplicate(&self, environment: &StatementEnvironment) -> SqlResult<Option<SqlError>> {
         let Some((key, value)) = self.sorted.peek() else { return Ok(None) };
         let target = environment.target(self.relation.oid)?;
         duplicate_error(environment, &target, key, value).map(Some)
     }
 
-    /// Writes all pairs to a table or an index that the transaction has created.
+    /// Writes all sorted key-value pairs to a table or an index that the transaction has created.
     pub fn load(mut self, environment: &StatementEnvironment) -> SqlResult<()> {
         let (mut writes, mut commits) = (self.next()?, 0);
         while !writes.is_empty() {
@@ -146,7 +148,8 @@ impl Batches {
                 && bytes.sum::<usize>() < self.batch_bytes.get() / 2;
             if is_small || !environment.may_commit_ahead(&writes) {
                 for Write { key, value, class } in writes {
-                    // A buffered write must not keep its whole batch in memory.
+                    // Copy the key and value. They are slices of the batch's buffer, and would keep
+                    // all of it in memory while the transaction holds the write.
                     let (key, value) = (
                         Bytes::copy_from_slice(&key),
                         value.as_deref().map(Bytes::copy_from_slice),

@@ -8,7 +8,8 @@ use ddl::FieldSources;
 use functions::type_catalog::{base_type, element_type};
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-/// `catalog` has the new definitions. Added fields are NULL.
+/// Converts the composite values within `value` to their new definitions in `catalog`. Added fields
+/// are NULL.
 pub fn convert(
     catalog: &Catalog,
     sources: &FieldSources,

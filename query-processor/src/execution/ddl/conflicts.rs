@@ -1,8 +1,9 @@
 //! Turns the locks and dependencies of a DDL statement into its transaction's conflict checks.
 //!
-//! Objects are ordered through their descriptor rows, as a foreign key orders parent and child: a
-//! new dependent takes a key share on the row, and ACCESS EXCLUSIVE writes it exclusively. Rows are
-//! ordered by [`crate::transaction::table_locks`].
+//! DDL on dependent objects conflicts through their descriptor rows, like the parent and child of a
+//! foreign key. Creating an object takes a key share on the descriptors that it depends on, and
+//! ACCESS EXCLUSIVE writes a descriptor exclusively. Conflicts between DDL and row writes are
+//! handled by [`crate::transaction::table_locks`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,13 +31,15 @@ pub fn descriptor_class(effects: &DdlEffects, object: Oid) -> ConflictClass {
     }
 }
 
-/// `environment` has the catalog from before the statement.
+/// Adds the table locks and conflict checks of a DDL statement to its transaction. `environment`
+/// must have the catalog from before the statement.
 pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
     transaction.tables.lock(table_locks(catalog, effects));
     depend_on(environment, &effects.locks.dependencies);
-    // The descriptors of granted roles are checked as one-key ranges. A transaction keeps only one
-    // conflict class per key, and these keys already have the class `KeyShare`.
+    // Make the commit conflict with any change to the descriptors of the granted roles. Each
+    // descriptor is checked as a range of one key, because a transaction keeps only one conflict
+    // class per key, and these keys already have the class `KeyShare`.
     for key in effects.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
         transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
     }
@@ -46,7 +49,9 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
         if old.is_none() {
             transaction.tables.note_created(new.oid);
         }
-        // A row type has no name row, but must conflict with a new type of the same name.
+        // A table's row type has no entry of its own in the catalog's name index. Check the key
+        // that it would have, so that the commit conflicts with a concurrent new type of the same
+        // name.
         let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
         if has_new_name && new.type_oid != 0 && !new.is_temporary() {
             let row_type = Descriptor::Type(Arc::unwrap_or_clone(row_type(new)));
@@ -57,8 +62,8 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     }
 }
 
-/// Under READ COMMITTED, makes COMMIT check that no rows have changed since the statement's
-/// snapshot in the tables whose writers the DDL excludes.
+/// Under READ COMMITTED, for each table that the DDL locks against writers, makes COMMIT check that
+/// no row has changed since the statement's snapshot.
 pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();

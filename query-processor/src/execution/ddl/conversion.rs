@@ -15,7 +15,8 @@ use crate::execution::environment::StatementEnvironment;
 /// The mapping from a table's old row layout to its new one.
 pub struct Conversion {
     old: RowCodec,
-    /// Supplies the values of columns that were added with a constant default.
+    /// The codec of the new layout. It also supplies the values of columns that were added with a
+    /// constant default.
     new: RowCodec,
     /// For each new column, an expression over the old row. `None` copies the old column of the
     /// same number.
@@ -23,8 +24,9 @@ pub struct Conversion {
 }
 
 impl Conversion {
-    /// `texts` has the SQL expression over the old row for each leading new column. `None` keeps
-    /// the column's value.
+    /// Prepares the conversion of rows from `old` to `new`. For each leading column of `new`,
+    /// `texts` has the SQL expression that computes it from the old row. `None` keeps the column's
+    /// value.
     pub fn new(
         environment: &StatementEnvironment,
         old: &Arc<Relation>,

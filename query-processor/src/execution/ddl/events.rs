@@ -19,9 +19,9 @@ use crate::services::events::{Author, Event, Log};
 /// An event names this many objects, and counts the rest.
 const NAMED_OBJECTS: usize = 10;
 
-/// Adds the statement's event to its transaction, unless it changes only temporary objects or
-/// nothing. The event of a statement that starts a `job` has a key by which the job can [`retract`]
-/// it.
+/// Adds the DDL statement's `sys.events` entry to its transaction, unless the statement changes
+/// only temporary objects or nothing. If the statement starts a background `job`, the entry gets a
+/// key by which the job can [`retract`] it on failure.
 pub fn record(
     environment: &StatementEnvironment,
     statement: &Statement,
@@ -70,8 +70,9 @@ pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
     environment.transaction.write(Log::Definitions.deletion(job.created_at, job.relation.into()))
 }
 
-/// All roles see the cluster's events. A statement's event requires the privileges of its role, or
-/// of `pg_read_all_stats`.
+/// The rows of `sys.events` that the current role may see. Cluster events are visible to all roles.
+/// The event of a DDL statement requires the privileges of the role that ran it, or of
+/// `pg_read_all_stats`.
 pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     let tau = environment.transaction.tau_start().max(services.storage.watermark());
@@ -204,7 +205,8 @@ fn relation_changes(old: &Relation, new: &Relation) -> Vec<String> {
         .collect()
 }
 
-/// Changes of attributes and memberships. A password change is reported without the password.
+/// Describes the changes to a role's attributes and memberships. A password change is reported
+/// without the password.
 fn role_changes(catalog: &Catalog, old: Option<&Role>, new: &Role) -> Vec<String> {
     let attributes = |role: &Role| {
         [

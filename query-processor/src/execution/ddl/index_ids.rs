@@ -20,15 +20,17 @@ fn counter_key(table: TableId) -> Bytes {
     [&SystemIndex::IndexIdCounters.prefix()[..], &table.0.to_be_bytes()].concat().into()
 }
 
-/// Deletes the counter of a table whose rows are dropped.
+/// The write that deletes the index id counter of a table whose rows are dropped.
 pub fn counter_removal(table: TableId) -> Write {
     Write { key: counter_key(table), value: None, class: None }
 }
 
-/// An id that no index of the table has had; `u16::MAX` if none is left.
+/// Allocates an id for a new index, which no index of the table has had before; `u16::MAX` if none
+/// is left.
 pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResult<u16> {
     let (services, rows) = (&environment.services, table.table_id);
-    // The running statement creates the table's storage.
+    // The table's storage id is new in this statement, so no earlier index can have left entries
+    // under it.
     if environment.catalog.relation_of_table(rows).is_none() {
         return Ok(table.next_index);
     }

@@ -25,7 +25,7 @@ const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerName {
     pub node: u32,
-    /// Differs whenever the node starts.
+    /// A value that differs for each start of the node.
     pub start: u128,
 }
 
@@ -36,7 +36,8 @@ pub enum Task {
     Index,
     /// Validate a check or foreign key constraint.
     Constraint {
-        /// A new constraint is dropped if validation fails. An existing one stays NOT VALID.
+        /// Whether the constraint is new. If validation fails, a new constraint is dropped, and an
+        /// existing one stays NOT VALID.
         is_new: bool,
     },
     /// Rewrite the table's rows to a new definition.
@@ -48,11 +49,11 @@ pub enum Task {
 pub struct Job {
     pub relation: Oid,
     pub task: Task,
-    /// The index, constraint or rewritten table, which is also the job's number.
+    /// The OID of the index, constraint or rewritten table. It also serves as the job's id.
     pub object: Oid,
     /// The job as SQL, such as `CREATE INDEX … ON …`, for display.
     pub description: String,
-    /// Microseconds since 2000-01-01 UTC, as all times here.
+    /// When the job was created. All times in this struct are in microseconds since 2000-01-01 UTC.
     pub created_at: i64,
     pub finished_at: Option<i64>,
     pub state: State,
@@ -124,14 +125,14 @@ impl Job {
         }
     }
 
-    /// Whether this stored record is `job` and is still running. A later change of the same table
-    /// reuses the key for a new job.
+    /// Whether this stored record still describes `job`, and that job is still running. A later
+    /// schema change of the same table stores a new job under the same key.
     pub fn is_open(&self, job: &Job) -> bool {
         self.created_at == job.created_at && self.state == State::Running
     }
 
-    /// The write that stores the job. Claiming it needs a conflict `class`; a progress update needs
-    /// none.
+    /// The write that stores the job's record. A worker that claims the job must pass a conflict
+    /// `class`; a progress update passes `None`.
     pub fn write(&self, class: Option<ConflictClass>) -> SqlResult<Write> {
         let mut value = vec![FORMAT];
         value = postcard::to_extend(self, value).map_err(|error| {
@@ -145,7 +146,9 @@ impl Job {
         postcard::from_bytes(rest).ok()
     }
 
-    /// A job's description and error may quote the table's definition and rows.
+    /// Whether the current role may see this job. Only the table's owner and readers of all
+    /// statistics may, because the job's description and error can quote the table's definition and
+    /// rows.
     fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
         let (catalog, role) = (&environment.catalog, environment.role.oid());
         let relation = catalog.relation(self.relation);
@@ -165,7 +168,8 @@ impl Job {
         let progress = match (&self.state, self.rows_expected) {
             (State::Succeeded, _) => Datum::Float8(1.0),
             (_, Some(expected)) if expected > 0.0 => {
-                // The table may have grown.
+                // Cap the progress below 1, because the table may have grown beyond the expected
+                // row count.
                 Datum::Float8((self.rows as f64 / expected).min(0.99))
             }
             _ => Datum::Null,
@@ -193,7 +197,7 @@ fn key(object: Oid) -> Bytes {
     key.into()
 }
 
-/// Reads the job at the watermark.
+/// Reads the record of the job on `object`, as of storage's watermark.
 pub fn read(services: &Services, object: Oid) -> SqlResult<Option<Job>> {
     read_at(services, object, services.storage.watermark())
 }
@@ -235,7 +239,8 @@ pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlRe
 
 /// The rows of `sys.jobs` that the current role may see.
 pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    // Storage may show a job as finished before new snapshots include its result.
+    // Read at a timestamp that new snapshots already include, not at the watermark. Otherwise a job
+    // could be shown as finished before a new statement can see its result.
     let tau = environment.services.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
         Ok(jobs) => jobs
@@ -273,7 +278,8 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
         }
         environment.check_interrupts_now()?;
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
-        // Only local jobs wake this wait. Jobs on other nodes are found by polling.
+        // Only a job on this node ends this wait early. The end of a job on another node is found
+        // by polling.
         let _ = services.block_on(ended);
         pause = (pause * 2).min(POLL_INTERVALS.1);
     }

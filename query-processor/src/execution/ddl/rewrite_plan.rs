@@ -17,7 +17,7 @@ use crate::execution::environment::StatementEnvironment;
 /// How an online rewrite converts a table's rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RewritePlan {
-    /// Descriptors of the table before and after.
+    /// The encoded descriptors of the table before (`old`) and after (`new`) the rewrite.
     pub old: Vec<u8>,
     pub new: Vec<u8>,
     /// For each new column, an SQL expression over the old row. `None` keeps the old column's
@@ -52,7 +52,8 @@ impl RewritePlan {
                 RowWork::Rewrite { old, columns, .. } if rewritten.is_none() => {
                     rewritten = Some((old, columns));
                 }
-                // The job checks these constraints as it copies.
+                // These validations can run online, because the rewrite job checks the constraints
+                // as it copies each row.
                 RowWork::ValidateCheck { .. } | RowWork::ValidateNotNull { .. } => {}
                 RowWork::FreshTable { .. } | RowWork::DropRows { .. } => {}
                 _ => return Ok(None),
@@ -106,8 +107,8 @@ impl RewritePlan {
     }
 }
 
-/// Whether converted values may depend on settings that the session has changed. A job runs with
-/// the defaults.
+/// Whether the converted column values may depend on settings that the session has changed. This
+/// matters because a background job runs with the default settings.
 fn depends_on_session(
     environment: &StatementEnvironment,
     old: &Relation,

@@ -28,7 +28,7 @@ use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::sequences::{delete_sequence, restart_sequence};
 use crate::execution::vector_indexes;
 
-/// Rows handled at a time.
+/// The number of rows that DDL reads or writes at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// Writes changed descriptors and their name rows to the transaction.
@@ -111,9 +111,9 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
         RowWork::Populate { table, .. } => Some(relation(environment, *table)?)
             .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
-        // The work below does not switch to a table owner here. A rewrite switches roles itself. A
-        // domain's CHECK must not run as the owner of a table that uses the domain, because that
-        // owner did not write it.
+        // Do not switch to a table's owner for these kinds of work. A rewrite switches roles
+        // itself. A domain's CHECK must not run as the owner of a table that uses the domain,
+        // because that owner did not write it.
         RowWork::Rewrite { .. }
         | RowWork::RewriteComposites { .. }
         | RowWork::ValidateDomain { .. }
@@ -497,7 +497,8 @@ fn validate_domain(
     Err(SqlError::new(state, message).column(&column.name))
 }
 
-/// With `detached`, only the rows that refer to that former partition are violations.
+/// Fails if an existing row of `table` violates the foreign key `oid`. If `detached` names a former
+/// partition of the referenced table, only the rows that refer to that partition are violations.
 fn validate_foreign_key(
     environment: &Arc<StatementEnvironment>,
     table: Oid,
@@ -592,7 +593,8 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
     }));
     let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
     let mut plan = planner::plan_statement(&insert, &**environment, &options)?;
-    // Filling a relation needs no INSERT privilege on it.
+    // Skip the privilege check on the target: filling a relation from its query needs no INSERT
+    // privilege on it.
     let all = plan.relations.clone();
     plan.relations.retain(|used| used.relation.oid != table);
     crate::execution::privileges::check(&plan, environment)?;

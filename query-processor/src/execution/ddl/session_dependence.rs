@@ -39,15 +39,17 @@ const FORMATTING_FUNCTIONS: [&str; 14] = [
     "to_timestamp",
 ];
 
-/// What one node of an expression reads besides its operands and the output formats.
+/// The state that one node of an expression depends on, besides its operands and formatting
+/// settings such as `DateStyle`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Dependence {
     None,
-    /// The transaction's time, or the time zone.
+    /// The expression reads the transaction's time, or the time zone.
     Time,
-    /// An immutable user-defined function, which resolves names in the session's `search_path`.
+    /// The expression calls an immutable user-defined function, which resolves names in the
+    /// session's `search_path`.
     ImmutableRoutine,
-    /// Any state of the session, such as its role or a setting.
+    /// The expression may read any state of the session, such as its role or a setting.
     Session,
 }
 
@@ -107,14 +109,16 @@ fn may_hold_names(types: &dyn TypeCatalog, ty: Oid) -> bool {
     }
 }
 
-/// Whether a conversion reads or changes state of the statement's session or transaction. A job
-/// has its own session and many transactions, and may convert a row more than once.
+/// Whether `expression`, which converts a column in a table rewrite, reads or changes state of the
+/// session or its transaction. A background job cannot evaluate such an expression: it has its own
+/// session and many transactions, and may convert a row more than once.
 pub fn needs_statement(environment: &StatementEnvironment, expression: &Expr) -> bool {
     let types = CatalogView::types(environment);
     any(expression, &|node| dependence(types, node) != Dependence::None)
 }
 
-/// Whether the session reads or prints values differently from a job.
+/// Whether the session's formatting settings, such as `TimeZone` and `DateStyle`, differ from the
+/// defaults that a background job uses.
 pub fn has_other_formats(environment: &StatementEnvironment) -> bool {
     const SETTINGS: [&str; 8] = [
         "TimeZone",
@@ -136,8 +140,8 @@ fn has_changed(environment: &StatementEnvironment, names: &[&str]) -> bool {
     environment.session.with_settings(differs)
 }
 
-/// Whether a job could evaluate the index or CHECK constraint `object` differently from the
-/// session.
+/// Whether a background job could evaluate the index or CHECK constraint `object` differently from
+/// the session.
 pub fn object_needs_session(
     environment: &StatementEnvironment,
     effects: &DdlEffects,
@@ -151,8 +155,8 @@ pub fn object_needs_session(
     any_needs_session(environment, changed.as_ref().unwrap_or(table), |oid| oid == object)
 }
 
-/// Whether a job could evaluate any index or CHECK constraint of `table` differently from the
-/// session.
+/// Whether a background job could evaluate any index or CHECK constraint of `table` differently
+/// from the session.
 pub fn table_needs_session(
     environment: &StatementEnvironment,
     table: &Arc<Relation>,

@@ -1,4 +1,4 @@
-//! Bound definitions that a statement loads once and uses for many rows.
+//! Caches of expressions and index data that a statement prepares once and uses for many rows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ pub struct StatementCaches {
     vector_lists: Mutex<HashMap<(TableId, u16), Arc<Lists>>>,
 }
 
-/// The lock is not held during `bind`, which may use the cache itself.
+/// Returns the cached value for `oid`, or computes it with `bind` and caches it. The lock is not
+/// held during `bind`, which may use the cache itself.
 fn get_or_bind<T>(
     cache: &Mutex<HashMap<Oid, Arc<T>>>,
     oid: Oid,

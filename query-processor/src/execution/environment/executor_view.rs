@@ -102,7 +102,8 @@ impl Environment for StatementEnvironment {
     }
 
     fn guard(&self, gap: Gap) -> SqlResult<()> {
-        // No other transaction writes to a temporary table.
+        // A gap in a temporary table needs no conflict check, because no other transaction writes
+        // to the table.
         if !is_temporary(&gap.floor) {
             self.transaction.guard_gap(gap);
         }
@@ -138,7 +139,8 @@ impl Environment for StatementEnvironment {
 
     fn touch(&self, relation: &Relation) -> SqlResult<()> {
         self.transaction.note_target(relation.oid);
-        // No other transaction can alter a temporary table.
+        // A temporary table needs no lock or schema check, because no other transaction can alter
+        // it.
         if relation.is_temporary() {
             return Ok(());
         }
@@ -203,7 +205,8 @@ impl Environment for StatementEnvironment {
     }
 
     fn memory_budget(&self) -> usize {
-        // Not every operator can spill, so `work_mem` only raises the budget.
+        // Use `work_mem` only to raise the budget above `--query-memory`, never to lower it,
+        // because not every operator can spill to disk.
         let work_mem = self.session.with_settings(Settings::work_mem_bytes);
         self.services
             .config

@@ -72,7 +72,8 @@ impl Interrupts {
     pub fn check(&self, is_cursor: bool, age_limit: Duration) -> SqlResult<()> {
         let (now, mut timeouts) = (Instant::now(), self.timeouts);
         if is_cursor {
-            // Each FETCH has its own timeout, which the governor enforces.
+            // A cursor outlives the statement that opened it, so ignore that statement's timeout.
+            // Each FETCH has its own timeout, which `check_thread` enforces.
             interruptible::check_thread()?;
             timeouts.statement = None;
         }

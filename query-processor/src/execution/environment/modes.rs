@@ -1,4 +1,5 @@
-//! The limits that a statement's transaction block and callers put on it.
+//! What a statement may do, such as write or commit, given its transaction block and the functions
+//! that enclose it.
 
 use types::Oid;
 

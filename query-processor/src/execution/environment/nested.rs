@@ -27,7 +27,8 @@ impl StatementEnvironment {
         inner
     }
 
-    /// As [`StatementEnvironment::again`], but it sees the writes that a cursor hides.
+    /// Like [`StatementEnvironment::again`], but the result sees all of the transaction's writes,
+    /// even if `self` runs a cursor's query that ignores later ones.
     fn without_view(&self) -> StatementEnvironment {
         let (epoch, changed) = self.session.changed();
         let changed = changed.filter(|_| epoch != self.change_epoch);

@@ -42,7 +42,8 @@ impl EffectiveRole {
         self.search_path = search_path.into();
     }
 
-    /// Whether this is the owner of a function or table, which SET ROLE must not change.
+    /// Whether the statement runs as the owner of a function or table. SET ROLE must not change
+    /// such a role.
     pub fn is_fixed(&self) -> bool {
         self.is_fixed
     }

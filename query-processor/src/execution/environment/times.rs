@@ -1,6 +1,6 @@
 //! The start times that SQL functions report.
 
-/// In microseconds since 2000-01-01 UTC.
+/// The start times of a statement and its transaction, in microseconds since 2000-01-01 UTC.
 #[derive(Clone, Copy)]
 pub struct StatementTimes {
     transaction: i64,

@@ -10,9 +10,11 @@ use types::Oid;
 pub struct StatementUsage {
     /// The tables that are already locked and registered with the transaction for writing.
     touched: Mutex<Vec<Oid>>,
-    /// A lower bound of the bytes committed ahead of the transaction.
+    /// A lower bound on the bytes of bulk-loaded rows that this statement has committed ahead of
+    /// its transaction.
     flushed_bytes: AtomicUsize,
-    /// The number of ordered values drawn from each sequence.
+    /// For each sequence, how many values the statement has drawn in cluster-wide order, as locking
+    /// mode does.
     sequence_draws: Mutex<HashMap<Oid, i64>>,
 }
 
@@ -25,7 +27,8 @@ impl StatementUsage {
         self.touched.lock().push(table);
     }
 
-    /// Makes the next write register its table again, after an undo has removed the registrations.
+    /// Forgets which tables were locked and registered for writing, so that the next write
+    /// registers its table again. Called after a rollback has removed the registrations.
     pub fn forget_touched(&self) {
         self.touched.lock().clear();
     }

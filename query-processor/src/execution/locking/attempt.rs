@@ -1,4 +1,5 @@
-//! One run of a statement: its snapshot under READ COMMITTED, and the reason to run it again.
+//! The state of one execution of a statement: its snapshot under READ COMMITTED, and the reason to
+//! restart it, if any.
 //!
 //! If a statement locks a row that has changed since its snapshot, it goes on to lock its remaining
 //! rows. Its writes are then undone, and it runs again at a later snapshot, keeping the locks. A
@@ -23,19 +24,21 @@ use crate::services::interruptible;
 use crate::transaction::held_locks::MAXIMUM_LOCKS;
 use crate::transaction::{Mark, Transaction};
 
-/// A statement fails with 40001 after this many runs.
+/// A statement that keeps being restarted fails with 40001 after this many executions.
 pub const MAXIMUM_ATTEMPTS: usize = 1_000;
-/// In a cluster a new snapshot costs a round trip, so the statements of a function share one for
-/// this long.
+/// How long the statements of a function reuse one snapshot under READ COMMITTED. In a cluster,
+/// each new snapshot costs a round trip.
 const FUNCTION_SNAPSHOT_AGE: Duration = Duration::from_millis(10);
 
-/// Where a statement that can be run again is executed.
+/// Where a restartable statement is executed, which determines whether it may block to wait for a
+/// lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Runner {
-    /// On the connection's task, which must not wait for other transactions.
+    /// The statement runs on the connection's async task, which must not block to wait for other
+    /// transactions.
     Connection,
     Thread,
-    /// Inside a function, which can only wait by blocking its thread.
+    /// The statement runs inside a function, which can wait for a lock only by blocking its thread.
     Function,
 }
 
@@ -47,27 +50,29 @@ pub enum Restart {
 
 #[derive(Default)]
 struct State {
-    /// `None` while the statement cannot be run again.
+    /// Where the statement is executing. `None` while it cannot be restarted.
     runner: Option<Runner>,
     restart: Option<Restart>,
-    /// The keys of the rows that have qualified in this run, to which a restart is limited. `None`
-    /// if this run does not collect them.
+    /// The keys of the rows that have matched the statement in this execution. A restart processes
+    /// only these rows. `None` if this execution does not collect them.
     seen: Option<Vec<Bytes>>,
-    /// `seen` is complete. A run can end before it has read all rows.
+    /// Whether `seen` holds every qualifying row. An execution of the statement can end before it
+    /// has read all rows.
     has_seen_all: bool,
     candidates: Option<Candidates>,
-    /// The tables in which rows got new keys between the candidates' snapshot and this run's; read
-    /// when first needed.
+    /// The tables in which primary keys were updated between the snapshot of `candidates` and the
+    /// current one. Read when first needed.
     key_changes: Option<BTreeSet<TableId>>,
 }
 
-/// The rows that qualified in an earlier run.
+/// The rows that matched in an earlier execution of a statement, to which its restart is limited.
 struct Candidates {
     keys: HashSet<Bytes>,
     snapshot: Timestamp,
 }
 
-/// The state of a statement's current run. The timestamps are used under READ COMMITTED only.
+/// The state of the current execution of a statement, which may be restarted. The timestamps are
+/// used only under READ COMMITTED.
 pub struct Attempt {
     snapshot: AtomicU64,
     /// The timestamp up to which the environment's catalog is known to be current.
@@ -110,6 +115,7 @@ impl Attempt {
         let ended = std::mem::take(&mut *state);
         state.candidates = match &ended.restart {
             None => None,
+            // After a wait for a table lock, do not limit the restart to the rows matched so far.
             // As in PostgreSQL, a statement sees what was committed while it waited for a table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
@@ -132,8 +138,9 @@ impl Attempt {
         self.state.lock().restart.is_some()
     }
 
-    /// Returns whether the statement will run again. `keeps_candidates` is false if its table was
-    /// redefined.
+    /// Records that the statement has read outdated data, and returns whether it will be restarted.
+    /// `keeps_candidates` is false if its table was redefined; the restart is then not limited to
+    /// the rows that matched before.
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
         if !keeps_candidates {
@@ -145,12 +152,12 @@ impl Attempt {
         state.runner.is_some()
     }
 
-    /// Whether a restarted statement may process the row at `key`: it qualified in the first run,
-    /// or its table had key changes. Individual key changes are not tracked, so all rows of such a
-    /// table qualify.
+    /// Whether a restarted statement may process the row at `key`. It may if the row matched in the
+    /// statement's first execution, or if primary keys have changed in the row's table since.
+    /// Individual key changes are not tracked, so all rows of such a table are allowed.
     ///
-    /// `key_changes` finds these tables from the candidates' snapshot and keys. If it returns
-    /// `None`, all rows qualify.
+    /// `key_changes` finds these tables, given the snapshot and the matching keys of that first
+    /// execution. If it returns `None`, all rows are allowed.
     pub(super) fn is_candidate(
         &self,
         key: &Bytes,
@@ -190,7 +197,8 @@ impl Attempt {
     }
 }
 
-/// Under READ COMMITTED, gives the next statement of a volatile function its snapshot. May block.
+/// Under READ COMMITTED, takes the snapshot for the next statement of a volatile function. May
+/// block.
 pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     let (services, transaction) = (&environment.services, &environment.transaction);
     let Some(refreshed) = transaction.timestamps().map(|all| all.last_refresh()) else {
@@ -210,8 +218,9 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     Ok(())
 }
 
-/// Takes locks from inside the executor. A statement that must not block fails instead, and later
-/// waits in `wait_mode`.
+/// Takes locks while the executor is running, and blocks the thread if they are busy. A statement
+/// that must not block is aborted instead: it then waits for the locks in `wait_mode` outside the
+/// executor, and is restarted.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -222,7 +231,8 @@ pub(super) fn acquire_in_place(
         return Ok(Outcome::Granted);
     }
     if !environment.attempt.must_not_block() {
-        // A deadlock or a timeout ends the statement, even one that was to run again.
+        // If the wait ends in a deadlock or a timeout, cancel any pending restart, so that the
+        // statement fails.
         let acquired = block_on_lock(
             &environment.services,
             acquire_locks(environment, keys, mode, Wait::Queue),
@@ -239,7 +249,8 @@ pub(super) fn acquire_in_place(
     }
 }
 
-/// Undoes a run that must be repeated.
+/// Rolls back the effects of one execution of a statement, so that the statement can be executed
+/// again.
 pub fn undo_attempt(environment: &StatementEnvironment, start: &AttemptStart) -> SqlResult<()> {
     environment.check_interrupts_now()?;
     metrics::counter!("quorate_statement_restarts_total").increment(1);
@@ -264,7 +275,8 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
     }
 }
 
-/// The state that [`undo_attempt`] restores.
+/// The state at the start of one execution of a statement, which [`undo_attempt`] restores before a
+/// restart.
 pub struct AttemptStart {
     mark: Mark,
     settings: usize,

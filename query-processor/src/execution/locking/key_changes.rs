@@ -1,4 +1,4 @@
-//! Finds the tables in which primary keys changed between two runs of a restarted statement.
+//! Finds the tables in which primary keys changed between two executions of a restarted statement.
 //!
 //! In storage, an UPDATE of a primary key looks the same as a DELETE and an INSERT. A statement
 //! that waited for the row must process the updated row, but not a newly inserted one. So a
@@ -18,8 +18,9 @@ use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::published_by;
 use crate::services::staged::blocks::BlockReader;
 
-/// The marker uses index number zero, which no index has. The extra byte distinguishes it from the
-/// key of LOCK TABLE.
+/// The key that a transaction locks to record that it has changed primary keys in `table`. It uses
+/// index number zero, which no index has. The extra byte distinguishes it from the key of LOCK
+/// TABLE.
 fn marker_key(table: TableId) -> Bytes {
     [&prefix(table, 0)[..], &[1]].concat().into()
 }
@@ -28,7 +29,8 @@ pub(super) fn marker(table: TableId) -> Check {
     Check { key: marker_key(table), class: ConflictClass::KeyShare }
 }
 
-/// The tables in which rows got new keys after the first timestamp and up to the second.
+/// The tables in which a primary key was updated during `interval`, which excludes its start and
+/// includes its end.
 pub(super) fn tables(
     storage: &Arc<dyn ReadStorage>,
     interval: (Timestamp, Timestamp),
@@ -37,7 +39,8 @@ pub(super) fn tables(
     lock_log::visit::<ReadError>(&**storage, interval, |tau, _, lock| {
         let Lock::Key(lock) = lock else { return Ok(()) };
         tables.extend(table_of(&lock.key).filter(|table| lock.key == marker_key(*table)));
-        // The locks of a large transaction are in its blocks.
+        // A large transaction's locks are not in the lock log, but in the blocks in which its
+        // writes were staged. Look for the marker keys there.
         if let Some(large) = published_by(storage, &lock, tau)? {
             let mut blocks = BlockReader::new(storage, &large, tau);
             for table in &large.tables {

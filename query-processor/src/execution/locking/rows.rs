@@ -33,8 +33,8 @@ use crate::transaction::Transaction;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
-/// The conflict class with which a key locked in `mode` is validated, starting at the time of the
-/// lock.
+/// The conflict class with which COMMIT checks a key that was locked in `mode`. The check covers
+/// the commits since the lock was taken.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -53,15 +53,15 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-/// The keys that need a lock. A read-only transaction locks none, because the caller is about to
-/// reject its write or row lock.
+/// The subset of `keys` that other transactions can also access, and that therefore need a lock.
+/// Empty in a read-only transaction, because the caller is about to reject its write or row lock.
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
 }
 
-/// Starts the validation of keys that were just locked. Returns those that may differ from the
-/// statement's snapshot.
+/// Records that `keys` were just locked, so that COMMIT checks them for conflicts only from now on.
+/// Returns the keys whose rows may have changed since the statement's snapshot.
 fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
     let (snapshot, latest) = (environment.snapshot(), environment.transaction.tau_start());
     if let Some((mut timestamps, class)) = environment.transaction.timestamps().zip(class_of(mode))
@@ -81,8 +81,9 @@ fn changed_keys(
     let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
         (true, _) => transaction.tau_start(),
         (false, true) => transaction.locks.horizon(),
-        // Most optimistic writers take no lock, so the lock horizon does not cover their commits.
-        // Check up to the latest readable timestamp as well.
+        // Most optimistic writers take no lock, so their commits may be later than
+        // `locks.horizon()`, which covers only the earlier lock holders. Check up to the latest
+        // readable timestamp as well.
         (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
     };
     if keys.is_empty() || latest <= environment.snapshot() {
@@ -118,7 +119,9 @@ impl Locks for StatementEnvironment {
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
         let (keys, transaction) =
             (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
-        // A run that will be repeated locks its rows without writing them.
+        // Under READ COMMITTED, spill the recorded timestamps of locked keys to disk if they have
+        // grown large. This is needed here too, because a statement that will be restarted locks
+        // its rows without writing them.
         transaction.spill_timestamps(self.spill_directory())?;
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
@@ -217,8 +220,8 @@ impl Locks for StatementEnvironment {
             value = transaction.get_latest(key)?;
         }
         match (&value, mark) {
-            // Another transaction inserted this key first. As in PostgreSQL, its row is not left
-            // locked.
+            // Another transaction inserted this key first, so release the lock just taken.
+            // PostgreSQL does not leave that row locked either.
             (Some(_), Some(mark)) => transaction.unlock_since(mark),
             _ => drop(note_locked(self, keys, Mode::KeyWrite)),
         }
@@ -240,8 +243,9 @@ impl Locks for StatementEnvironment {
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
-            // A node of release 0.2.0 moves rows without a marker. The upgrade may have been
-            // finalized during the wait.
+            // Nodes of release 0.2.0 change primary keys without locking the table's marker key.
+            // Use the cluster version from the start of the transaction, because the upgrade may
+            // have been finalized while the statement waited.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

@@ -16,7 +16,8 @@ use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
 use crate::services::Services;
 
-/// The commits since the statement's snapshot, as found after locking its tables.
+/// What other transactions have changed in a statement's tables since its snapshot, as found after
+/// locking those tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changes {
     None,
@@ -131,11 +132,12 @@ fn changed_descriptors(
     Ok(changed.iter().map(|one| keys[one.position].clone()).collect())
 }
 
-/// Whether a statement that locks the relation in `mode` needs a catalog newer than `known_at`.
+/// Whether the relation was redefined after `known_at` in a way that matters to a statement that
+/// locks it in `mode`.
 ///
-/// A query or DML statement cannot always load a newer catalog, and its lock does not block
-/// VALIDATE CONSTRAINT or COMMENT, so changes by those commands are ignored for it. For DDL every
-/// change counts, because DDL would otherwise overwrite the change with the old descriptor.
+/// For a query or DML statement, changes by VALIDATE CONSTRAINT and COMMENT are ignored: its lock
+/// does not block those commands, and it cannot always load a newer catalog. For DDL every change
+/// counts, because the DDL would otherwise overwrite the change with the old descriptor.
 fn is_redefined(
     services: &Services,
     catalog: &Catalog,
@@ -159,8 +161,8 @@ fn is_redefined(
     Ok(false)
 }
 
-/// Whether a transaction with one snapshot is about to write or lock rows of a table that was
-/// altered after it.
+/// Whether the statement would write or lock rows of a table that was altered after the
+/// transaction's snapshot. Always false under READ COMMITTED.
 pub fn writes_redefined_table(
     environment: &StatementEnvironment,
     plan: &Statement,

@@ -19,8 +19,8 @@ fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
 /// All table locks, and the row locks that are waited for.
 pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock> {
     let entries = services.block_on(services.locks.list(true));
-    // A strong table lock is granted node by node. While some node still queues it, only the
-    // wait is shown.
+    // A strong table lock must be granted by every node. Until all nodes have granted it,
+    // `pg_locks` shows it only as waiting.
     let is_partial = |held: &Entry| {
         let is_same = |other: &Entry| {
             (other.owner, &other.key, other.mode) == (held.owner, &held.key, held.mode)

@@ -31,15 +31,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// aborts. After finding a cycle this many times in a row, a waiter aborts itself or moves ahead in
 /// the lock's queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
-/// A waiter for a table lock checks for deadlocks at least this often. Another waiter with a
-/// shorter `deadlock_timeout` may need this one to move ahead in the queue.
+/// A session that waits for a table lock checks for deadlocks at least this often. To resolve a
+/// deadlock of another session with a shorter `deadlock_timeout`, this session may have to move
+/// ahead in the lock's queue.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The limit, per core, on threads blocked in a lock wait. It leaves threads for the lock holders.
 const WAITING_THREADS_PER_CORE: usize = 192;
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts a thread that waits for a lock.
+/// A guard that counts its thread among those blocked in a lock wait.
 pub(super) struct WaitingThread(());
 
 impl WaitingThread {
@@ -79,7 +80,7 @@ pub enum Outcome {
     NoRoom,
 }
 
-/// The wait for one key, which `pg_stat_activity` shows until this is dropped.
+/// The state of a wait for one lock. `pg_stat_activity` shows the wait until this value is dropped.
 struct Waiting {
     began: Instant,
     next_check: Instant,
@@ -114,9 +115,9 @@ pub(super) fn block_on_lock<T>(
     services.block_on(request)
 }
 
-/// Locks `keys` in order. After [`Outcome::Busy`], no key of the last batch is held. On return,
-/// storage includes the commits of the earlier holders, and under READ COMMITTED so does the
-/// transaction's snapshot.
+/// Locks `keys` in order, in batches. If the result is [`Outcome::Busy`], no key of the last batch
+/// is held. On return, storage includes the commits of the locks' earlier holders, and under READ
+/// COMMITTED so does the transaction's snapshot.
 pub async fn acquire_locks(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -181,8 +182,8 @@ async fn request_locks(
     mode: Mode,
     wait: Wait,
 ) -> SqlResult<Outcome> {
-    // The first round never waits, so that the clock and the settings are read only for a real
-    // wait.
+    // Send the first request without waiting, so that the clock and the timeout settings are read
+    // only if a lock is really busy.
     let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
     let is_ordered = wait != Wait::No && keys.len() > 1;
     if !is_ordered
@@ -210,7 +211,7 @@ fn withdraw(environment: &StatementEnvironment, request: &Acquire) {
     lock_handle(environment).release(request.sequence..request.sequence + 1, Timestamp::ZERO);
 }
 
-/// Sends the request once, and removes the keys that were granted.
+/// Sends the lock request once, and removes the granted keys from `request`.
 async fn send_request(
     environment: &StatementEnvironment,
     request: &mut Acquire,
@@ -260,8 +261,9 @@ async fn wait_for_grant(
                 continue;
             }
             Status::Queued(..) if grant.granted == 0 => {
-                // The lock's holder may be waiting at COMMIT for this transaction's table lock
-                // lease. Skip the lease's next renewal, so that it expires if both keep waiting.
+                // The holder of the requested lock may in turn be waiting at COMMIT for this
+                // transaction's DDL lease. Skip the lease's next renewal, so that it expires if
+                // both transactions keep waiting.
                 environment.transaction.tables.lease().inspect(|lease| lease.note_wait());
                 if Instant::now() >= waiting.next_check {
                     check_for_deadlock(environment, request, waiting).await?;
@@ -338,8 +340,8 @@ async fn check_for_deadlock(
     Ok(())
 }
 
-/// Takes permits for a transaction that has read nothing yet, and moves its snapshot past their
-/// earlier holders.
+/// Waits in the hot-key queues of `keys`, then moves the snapshot past the commits of the writers
+/// that were ahead. The transaction must not have read anything yet.
 pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -355,8 +357,8 @@ pub async fn refresh_with_permits(
     Ok(())
 }
 
-/// Queues an optimistic transaction for a hot key, unless the wait would be long or circular.
-/// Returns whether it has the permit.
+/// Makes an optimistic transaction wait in the hot-key queue of `key`, unless the wait would be
+/// long or would deadlock. Returns whether the transaction got the key's row lock (the *permit*).
 pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> SqlResult<bool> {
     let mut request =
         new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);

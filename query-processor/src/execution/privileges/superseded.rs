@@ -50,8 +50,8 @@ pub(super) fn check_superseded(
     Ok(())
 }
 
-/// Checks a function that is about to run. A direct call with the caller's rights is exempt,
-/// since the client could run the body itself.
+/// Checks that the session may run a function whose definition was replaced after the snapshot. A
+/// direct call with the caller's rights is exempt, since the client could run the body itself.
 pub fn check_superseded_call(
     environment: &StatementEnvironment,
     routine: &Routine,
@@ -82,8 +82,8 @@ fn check_superseded_routine(
         .detail("Its definition has changed since that time."))
 }
 
-/// Fails if a role involved has gained a privilege since the snapshot. `owners` are the view
-/// and function owners whose rights the statement uses.
+/// Fails if the session's roles or any of `owners` have gained a privilege since the snapshot.
+/// `owners` are the owners of the views and functions whose rights the statement uses.
 fn require_no_gain(
     environment: &StatementEnvironment,
     name: &str,
@@ -91,7 +91,7 @@ fn require_no_gain(
 ) -> SqlResult<()> {
     let user = environment.session.current_user().0;
     let mut roles = owners.chain([environment.session.login(), user, environment.role.oid()]);
-    // A superuser can read everything anyway.
+    // A superuser is exempt, because it can read everything anyway.
     match !is_superuser(&environment.catalog, user)
         && roles.any(|role| environment.catalog.has_gained_access(role))
     {

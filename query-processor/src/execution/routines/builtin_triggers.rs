@@ -10,7 +10,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 
 const TRIGGER_PROTOCOL_VIOLATED: &str = "39P01";
-/// `to_tsvector(regconfig, text)`.
+/// The OID of the function `to_tsvector(regconfig, text)`.
 const TO_TSVECTOR: Oid = 3_745;
 
 /// Returns the row to store; `None` skips it.

@@ -7,12 +7,14 @@ use procedures::CallFrame;
 use crate::execution::routines::compiled::CompiledRoutines;
 use crate::execution::routines::triggers::TransitionTable;
 
-/// Empty for a statement that the client has sent.
+/// The function and trigger calls that enclose a statement. Empty for a statement that the client
+/// has sent.
 #[derive(Default)]
 pub struct CallStack {
     /// The innermost PL/pgSQL call, for error contexts.
     frame: Option<Arc<CallFrame>>,
-    /// Shared by all calls under one statement of the client.
+    /// The cache of parsed and planned functions, shared by all calls under one statement of the
+    /// client.
     compiled: OnceLock<Arc<CompiledRoutines>>,
     routine_depth: u32,
     trigger_depth: i32,
@@ -20,7 +22,7 @@ pub struct CallStack {
 }
 
 impl CallStack {
-    /// The same stack for another statement of the innermost function.
+    /// A copy of this call stack, for another statement of the same function.
     pub fn inherited(&self) -> CallStack {
         CallStack {
             frame: self.frame.clone(),
@@ -54,7 +56,7 @@ impl CallStack {
         self.routine_depth
     }
 
-    /// The number of triggers among those calls.
+    /// The number of trigger calls between the client's statement and this one.
     pub fn trigger_depth(&self) -> i32 {
         self.trigger_depth
     }

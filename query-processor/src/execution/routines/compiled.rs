@@ -20,11 +20,12 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::parse;
 use crate::execution::session_cell::SessionCell;
 
-/// Plans by their text and the names and types of their variables.
+/// A function's cached plans, keyed by the statement's text and the names and types of its
+/// variables.
 pub type Plans = Arc<Mutex<HashMap<String, Arc<CachedStatement>>>>;
 
 pub struct CachedStatement {
-    /// Kept for making custom plans.
+    /// The parsed statement, kept for making custom plans.
     pub syntax: Statement,
     pub generic: GenericPlan,
 }
@@ -35,14 +36,16 @@ pub enum Body {
         text: String,
         statements: Vec<Range<usize>>,
     },
-    /// A body in SQL's standard form that is stored as a bound definition.
+    /// A SQL-standard function body (`BEGIN ATOMIC` or `RETURN`), whose names were resolved at
+    /// CREATE FUNCTION.
     Bound(Vec<Statement>),
 }
 
 pub struct Compiled {
     pub body: Body,
     pub plans: Plans,
-    /// The role, the change epoch and the settings epoch.
+    /// The role, `change_epoch` and `settings_epoch` under which the function was compiled. The
+    /// entry is reused only while all three are unchanged.
     conditions: (Oid, u64, u64),
 }
 
@@ -76,7 +79,8 @@ pub(super) fn compiled_routine(
 ) -> SqlResult<Arc<Compiled>> {
     let conditions =
         (environment.role.oid(), environment.change_epoch(), environment.session.settings_epoch());
-    // Plans over transition tables belong to one firing of the trigger.
+    // Bypass the cache for a trigger function with transition tables, because its plans are valid
+    // for only one firing of the trigger.
     let cache = environment
         .calls
         .transitions()

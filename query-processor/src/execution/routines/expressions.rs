@@ -17,7 +17,8 @@ const ARRAY_APPEND: Oid = 378;
 #[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
-    /// Evaluates only the element that the plan's `array_append` call adds.
+    /// Whether the expression is an `array_append` call of which only the appended element is
+    /// evaluated.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
     settings_epoch: u64,
@@ -44,7 +45,8 @@ fn appended(expression: &Expr) -> Option<(usize, &Expr)> {
 }
 
 impl SimpleExpression {
-    /// `None` if the plan needs the executor.
+    /// Wraps a plan that is a single expression, for direct evaluation. `None` if the plan needs
+    /// the executor.
     pub fn new(plan: Arc<Statement>, environment: Arc<StatementEnvironment>) -> Option<Self> {
         let is_simple = plan.kind == StatementKind::Select
             && plan.relations.is_empty()

@@ -1,5 +1,5 @@
-//! Runs a function's statement in a locking transaction: its snapshot, its table locks and its
-//! restarts.
+//! Runs a function's statement in locking mode: takes its snapshot and table locks, and restarts it
+//! when needed.
 
 use std::sync::Arc;
 

@@ -142,7 +142,8 @@ fn execute(
     Ok(values.into_iter().map(row).collect())
 }
 
-/// `routine` is `declared` with its polymorphic types resolved for this call.
+/// Runs the body of a PL/pgSQL function. `routine` is `declared` with its polymorphic types
+/// resolved for this call.
 fn run_plpgsql(
     mut environment: StatementEnvironment,
     declared: &Routine,
@@ -173,7 +174,7 @@ fn run_plpgsql(
             value: match argument.mode {
                 't' => Datum::Null,
                 'o' => {
-                    // CALL passes a placeholder for each OUT parameter.
+                    // Skip the placeholder argument that CALL passes for each OUT parameter.
                     let _ = routine.procedure.then(|| given.next());
                     Datum::Null
                 }

@@ -23,10 +23,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct FunctionChange {
     pub catalog: Arc<Catalog>,
-    /// Under READ COMMITTED, the catalog is known to be current as of this.
+    /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// The length of the block's list of dropped key prefixes at that point.
+    /// How many key prefixes of dropped tables and indexes the transaction block had recorded after
+    /// the function's statement.
     pub drops: usize,
 }
 
@@ -47,11 +48,12 @@ pub enum Operation {
     Close {
         cursor: String,
     },
-    /// Reloads the catalog, because a lock was taken after another transaction's DDL.
+    /// Reloads the catalog, because the function has taken a lock after another transaction
+    /// committed DDL.
     CatchUp,
     /// Refreshes privileges, which another transaction may have changed.
     FollowAccess,
-    /// Undoes DDL for an exception handler.
+    /// Restores an earlier catalog, to undo DDL when a PL/pgSQL exception handler catches an error.
     Restore {
         catalog: Arc<Catalog>,
         drops: usize,

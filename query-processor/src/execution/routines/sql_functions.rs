@@ -64,7 +64,8 @@ fn results(
 ) -> SqlResult<Vec<Datum>> {
     let result = SqlType::new(routine.result);
     let is_row = |ty: SqlType| ty.oid == oid::RECORD || call.fields_of(ty).is_some();
-    // Whether the only column is the result itself, and not its first field.
+    // Whether the last statement's single column is the function's whole result, rather than the
+    // first field of a composite result.
     let is_whole = match (last.columns.as_slice(), fields) {
         _ if routine.procedure => false,
         ([(_, only)], Some([field])) if is_row(*field) => only.oid == result.oid,

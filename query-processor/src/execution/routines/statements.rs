@@ -34,17 +34,18 @@ use crate::transaction::nesting::Suspension;
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
 /// The number of plans cached per function.
 const MAXIMUM_PLANS: Threshold = Threshold::new(1_000, 1..=8);
-/// Rows taken from a statement at a time.
+/// The number of rows that a function fetches from one of its statements at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-/// Assignment casts by source and target type.
+/// A cache of assignment casts, by source and target type.
 type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
 
 /// A statement that a function runs.
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     Text(&'a str),
-    /// A statement of a bound definition. Its position identifies it among the function's plans.
+    /// A statement of a function body that was parsed and resolved at CREATE FUNCTION. `position`,
+    /// its index in the body, is its key in the plan cache.
     Bound {
         position: usize,
         syntax: &'a Statement,
@@ -53,13 +54,15 @@ pub enum Source<'a> {
 
 /// Runs the SQL statements of one function call.
 pub struct Call {
-    /// The environment, and the settings epoch at which it was created.
+    /// The environment of the function's statements, and the session's `settings_epoch` when that
+    /// environment was created.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
-    /// The statements come from a bound definition.
+    /// Whether the statements come from a definition whose names were resolved at DDL time.
     is_stored: bool,
-    /// The calling statement, suspended when the function first starts a statement of its own.
+    /// The statement that called the function. It is suspended when the function first starts a
+    /// statement of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
     plans: Plans,
@@ -97,7 +100,8 @@ impl Call {
         }
     }
 
-    /// For SQL text. `is_stored` means that it comes from a bound definition.
+    /// Creates a call that runs plain SQL rather than PL/pgSQL. `is_stored` means that the SQL
+    /// comes from a definition whose names were resolved at DDL time.
     pub fn for_sql(environment: StatementEnvironment, volatile: bool, is_stored: bool) -> Call {
         let mut call = Call::new(Arc::new(environment), volatile, VariableConflict::UseColumn);
         call.is_stored = is_stored;
@@ -142,7 +146,7 @@ impl Call {
         !self.marks.lock().is_empty()
     }
 
-    /// Starts a statement that sees all writes so far.
+    /// Starts a new statement of the function, which sees all of the transaction's writes so far.
     pub(super) fn begin_statement(&self) -> Arc<StatementEnvironment> {
         let environment = self.environment();
         match &mut *self.suspended.lock() {
@@ -154,7 +158,8 @@ impl Call {
         environment
     }
 
-    /// A CALL or DO under an exception handler cannot end the transaction.
+    /// The environment for a CALL or DO inside this function. Within a block that has an exception
+    /// handler, it forbids COMMIT and ROLLBACK.
     pub(super) fn for_nested_call(
         &self,
         environment: Arc<StatementEnvironment>,
@@ -167,8 +172,8 @@ impl Call {
         Arc::new(atomic)
     }
 
-    /// The plan of a statement for these variables. Unless it reads a table, it is valid for all
-    /// their values.
+    /// Plans a statement with these PL/pgSQL variables as its parameters. If the statement reads no
+    /// table, the plan is valid for any values of the variables.
     fn plan(&self, source: Source<'_>, variables: &[Binding]) -> SqlResult<Planned> {
         let mut key = match source {
             Source::Text(sql) => sql.to_owned(),
@@ -240,7 +245,8 @@ impl Call {
         self.make_plan(statement, variables, &[]).map(Arc::new)
     }
 
-    /// Plans the statement for `values`, or generically if there are none.
+    /// Plans the statement for the parameter `values`, or makes a generic plan if `values` is
+    /// empty.
     fn make_plan(
         &self,
         statement: &Statement,
@@ -317,7 +323,8 @@ impl Call {
         let command =
             if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
-        // An expression that reads no table needs no statement of its own.
+        // A SELECT that uses no table and no user-defined function is a plain expression, so it
+        // skips the snapshot and locking below.
         let is_plain = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty();
@@ -429,12 +436,12 @@ impl Call {
     }
 }
 
-/// How a statement is run.
+/// A function's statement, prepared for execution according to its kind.
 enum Planned {
     Rows(Arc<planner::plan::Statement>),
     Utility(Box<Statement>),
     Explain(Box<ast::Explain>),
-    /// The text of an EXECUTE may have several statements, or none.
+    /// The statements in the string of a PL/pgSQL EXECUTE, if there are several or none.
     Script(Vec<syntax::ParsedStatement>),
 }
 
@@ -572,8 +579,9 @@ impl Host for Call {
 
     fn mark(&self) -> procedures::Mark {
         let environment = self.environment();
-        // A stable function keeps the view of its caller's statement, but may call functions that
-        // write.
+        // Set a savepoint for an exception handler. Even a non-volatile function needs one, because
+        // it may call functions that write. It must not begin a new statement though, since it has
+        // to see the same rows as its caller.
         if self.volatile {
             self.begin_statement();
         } else {

@@ -14,7 +14,8 @@ use crate::execution::routines::compiled::{Body, compiled_routine};
 use crate::execution::routines::statements::{Call, Source, refused};
 use crate::execution::routines::{SettingOverrides, with_stack};
 
-/// Transition tables get the two highest OIDs, which no relation has.
+/// The first of the two OIDs given to a trigger's transition tables. They are the two highest OIDs,
+/// which no relation has.
 const FIRST_TRANSITION: Oid = Oid::MAX - 1;
 
 /// A statement's old or new rows, which a trigger function reads under the name given in
@@ -86,7 +87,7 @@ fn record_argument(name: &str, relation: &Relation, row: Option<&Row>) -> Argume
     }
 }
 
-/// `SELECT expr`.
+/// Builds the statement `SELECT expr`.
 fn select_of(expr: ast::Expr) -> ast::Statement {
     let select = ast::Select {
         distinct: ast::Distinct::All,

@@ -48,8 +48,8 @@ impl Call {
             {
                 restricted(&format!("set parameter \"{}\"", set.name))
             }
-            // The cursor's query would run later, with the privileges of the role that fetches from
-            // it.
+            // Reject DECLARE in code that runs as its owner. The cursor's query would run later,
+            // with the privileges of the role that fetches from it.
             Statement::Declare(_) if environment.role.is_fixed() => restricted("declare a cursor"),
             Statement::Do(block)
                 if block.language.as_deref().is_none_or(|name| name == "plpgsql") =>
@@ -81,7 +81,8 @@ impl Call {
             && self.plan_parsed(&create.source, &[]).is_err()
     }
 
-    /// DDL has no parameters, so the table is created empty and then filled by an INSERT.
+    /// Runs CREATE TABLE AS with a query that refers to PL/pgSQL variables. DDL cannot have
+    /// parameters, so the table is created empty and then filled by an INSERT.
     fn create_table_as(&self, create: &CreateTableAs, variables: &[Binding]) -> SqlResult<Rows> {
         let (before, name) = (self.environment(), create.name.name());
         let plan = self.plan_parsed(&create.source, variables)?;

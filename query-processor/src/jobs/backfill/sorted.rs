@@ -53,8 +53,8 @@ impl Chain<'_> {
     }
 }
 
-/// Returns the number of rows if the index is complete, and `None` if the row-by-row backfill must
-/// take over. Blocks.
+/// Backfills the job's index in bulk, from one snapshot. Returns the number of rows if the index is
+/// complete, and `None` if the row-by-row backfill must take over. Blocks the thread.
 pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Option<u64>> {
     let Some((relation, position)) = index_of(&environment.catalog, &job) else { return Ok(None) };
     let (index, tau) = (&relation.indexes[position], environment.transaction.tau_start());
@@ -65,7 +65,8 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         if reported.elapsed() < PROGRESS_INTERVAL {
             return Ok(true);
         }
-        // The scan counts as half of the work.
+        // The backfill first scans the rows and then writes the entries. Count each scanned row as
+        // half a row of progress.
         (reported, chain.job.rows) = (Instant::now(), rows / 2);
         let submitted = chain.submit(Vec::new())?;
         Ok(chain.has_committed(submitted))
@@ -75,11 +76,12 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
     };
     let mut writes = batches.next()?;
     while !writes.is_empty() {
-        // For a unique index, a writer whose snapshot lacks an entry must conflict if it writes the
-        // same key.
+        // In a unique index, write the entries as `Exclusive`. A concurrent transaction that
+        // inserts the same key, and whose snapshot lacks the entry, then conflicts.
         let class = index.unique.then_some(ConflictClass::Exclusive);
         writes.iter_mut().for_each(|write| write.class = class);
-        // Progress must advance, because other nodes take over a job whose record does not change.
+        // Count each written entry as half a row, since the scan was the other half. The progress
+        // must keep advancing, because other nodes take over a job whose record stops changing.
         chain.job.rows += writes.len().div_ceil(2) as u64;
         let submitted = chain.submit(writes)?;
         writes = batches.next()?;

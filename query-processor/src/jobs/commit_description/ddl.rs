@@ -24,7 +24,8 @@ use super::printer::{Printer, list, literal, nullable};
 use super::script::trigger_switches;
 use super::{Change, hex};
 
-/// The order of a transaction's statements. Those before `RenameSchema` use the old names.
+/// The phases in which the DDL of one transaction is replayed, in order. Statements before
+/// `RenameSchema` refer to objects by their old names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     DropForeignKey,
@@ -60,8 +61,8 @@ enum Step {
 pub struct Plan {
     /// The reasons why the commit cannot be replayed.
     pub stops: Vec<String>,
-    /// Tables whose rows the commit replaces. The caller must first emit a check that they still
-    /// have the old rows.
+    /// The tables whose rows the commit replaces. The caller must first emit SQL that checks that
+    /// these tables still hold their old rows.
     pub replaced: Vec<Oid>,
     pub before_rows: String,
     pub after_rows: String,
@@ -77,11 +78,12 @@ struct Planner<'a> {
     truncated: Vec<&'a Relation>,
     replaced: Vec<Oid>,
     knows_old_rows: bool,
-    /// Whether renames go through temporary names.
+    /// Whether renamed objects first get temporary names, as they must when the commit swaps two
+    /// names.
     reuses_names: bool,
-    /// Whether the commit certainly ran TRUNCATE on the current object.
+    /// Whether the commit is known to have run TRUNCATE on the object whose DDL is being generated.
     is_truncated: bool,
-    /// Whether the statements so far reproduce the current object exactly.
+    /// Whether the DDL emitted so far reproduces the object being processed exactly.
     is_exact: bool,
 }
 
@@ -191,7 +193,8 @@ fn actions(change: &Redefinition, after: &Descriptor) -> Vec<&'static str> {
     actions
 }
 
-/// `None` for an object that the same transaction created and dropped.
+/// Describes a catalog change for the JSON output. `None` for an object that the same transaction
+/// created and dropped.
 pub fn describe(change: &Redefinition, catalog: Option<&Arc<Catalog>>) -> Option<Change> {
     let object = change.after.as_ref().or(change.before.as_ref());
     let catalog = catalog.filter(|_| !object.is_some_and(Descriptor::is_shared));
@@ -240,7 +243,8 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The error for the changed database already covers this object.
+            // The object is in another database, and this commit also changes a database's
+            // descriptor. That change already stops the replay, so record no second reason.
             continue;
         }
         if !planner.is_exact {
@@ -258,8 +262,9 @@ pub fn plan<'a>(
 
 impl<'a> Planner<'a> {
     fn add(&mut self, step: Step, statement: String) {
-        // psql would read the bound of a slice such as `a[1:"PORT"]` as one of its variables, but
-        // leaves constants alone.
+        // psql would take the bound in an array slice such as `a[1:"PORT"]` for one of its
+        // variables. It leaves string constants alone, so wrap such a statement in one, and run it
+        // with EXECUTE.
         let has_bound = statement.contains(":\"") || statement.contains(":'");
         let statement = match has_bound && statement.contains('[') && !statement.starts_with("DO ")
         {
@@ -281,7 +286,8 @@ impl<'a> Planner<'a> {
 
     fn finish(mut self, stops: Vec<String>) -> Plan {
         for ((step, kind), names) in std::mem::take(&mut self.dropped) {
-            // A sequence may already have been dropped with its column.
+            // Use IF EXISTS for sequences, because an owned sequence may already have been dropped
+            // with its column.
             let optional = if step == Step::DropSequence { "IF EXISTS " } else { "" };
             self.add(step, format!("DROP {kind} {optional}{}", list(names)));
         }
@@ -375,7 +381,8 @@ impl<'a> Planner<'a> {
         let granted = after.iter().filter(|one| !before.contains(one)).map(|one| (one, true));
         for (&(grantee, grantor, letter, is_option), is_granted) in revoked.chain(granted) {
             let word = PRIVILEGES.iter().find(|(known, _)| *known == letter);
-            // The script runs as a superuser, whose grants record the owner as grantor.
+            // The script runs as a superuser, and PostgreSQL records a superuser's GRANT as made by
+            // the object's owner. So a grant by any other role cannot be replayed.
             self.require(grantor == owners.1 && word.is_some());
             let (word, role) = (word.map_or("", |(_, word)| word), self.new.role(grantee));
             let what = format!("{word}{column} ON {object}");
@@ -389,9 +396,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Revokes all default privileges that a new object may get. They depend on the role that runs
-    /// the script, which is unknown. `kind` is the object type in `pg_default_acl`. Must precede
-    /// the object's [`Planner::grants`].
+    /// Emits a REVOKE of everything that ALTER DEFAULT PRIVILEGES could grant on a new object. The
+    /// actual defaults depend on the role that runs the script, which is unknown. `kind` is the
+    /// object type in `pg_default_acl`. Must precede the object's [`Planner::grants`].
     fn revoke_defaults(&mut self, kind: char, object: &str, owner: Oid) {
         let new = self.new;
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
@@ -483,7 +490,8 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let definition = self.new.call("pg_get_functiondef", &[Datum::Oid(after.oid)])?;
-        // Inside a string constant, the body is not interpreted by psql.
+        // Wrap the definition in a string constant and EXECUTE it, so that psql does not interpret
+        // anything in the function's body.
         let execute = format!("BEGIN EXECUTE {}; END", literal(&definition));
         self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
         let object = format!("ROUTINE {}", signature(self.new, after)?);

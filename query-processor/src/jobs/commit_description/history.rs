@@ -1,4 +1,5 @@
-//! The catalogs of all databases, from the fork forward through the lost commits.
+//! Reconstructs the catalogs of all databases at each commit that a failover lost, starting from
+//! the fork.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -25,8 +26,8 @@ pub struct Redefinition {
     pub after: Option<Descriptor>,
     /// Whether the previous descriptor is known. If not, `before` is meaningless.
     pub is_known: bool,
-    /// Whether the commit ran TRUNCATE on the relation. `None` before cluster version 3, which
-    /// added the marker.
+    /// Whether the commit ran TRUNCATE on the relation. `None` before cluster version 3, when
+    /// commits did not record this.
     pub is_truncated: Option<bool>,
 }
 
@@ -34,12 +35,13 @@ pub struct Redefinition {
 pub struct History {
     rows: BTreeMap<Bytes, Bytes>,
     pub catalogs: Catalogs,
-    /// The descriptors that the lost commits write, as they were at the fork.
+    /// For each descriptor that a lost commit writes, its encoded value at the fork, before any
+    /// lost commit.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// The keys of descriptors whose current value is unknown. The next written value is used in
-    /// its place.
+    /// The keys of the descriptors whose value is unknown at the current point in the lost commits.
+    /// The value that a later commit writes stands in for each.
     unknown: HashSet<Bytes>,
-    /// The tables that the lost commits define.
+    /// The storage ids of the tables that are defined by the commits lost in the failover.
     defined_tables: HashSet<TableId>,
 }
 
@@ -71,8 +73,9 @@ impl History {
         }
     }
 
-    /// Loads the catalogs at the fork: from storage if it still has that snapshot (`is_retained`),
-    /// and otherwise by undoing the surveyed commits.
+    /// Loads the catalogs as they were at the fork. If storage still has that snapshot
+    /// (`is_retained`), they are read from it. Otherwise they are derived by undoing the lost
+    /// commits.
     pub fn rewind(
         &mut self,
         services: &Services,
@@ -155,7 +158,8 @@ impl History {
         Ok(changes)
     }
 
-    /// Whether every descriptor in the current catalogs is known.
+    /// Whether all descriptors are known at the current point in the lost commits, so that none had
+    /// to be guessed.
     pub fn is_exact(&self) -> bool {
         self.unknown.is_empty()
     }

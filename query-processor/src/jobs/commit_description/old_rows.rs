@@ -1,4 +1,5 @@
-//! Finds the row that a lost write replaced. The journals hold only the new one.
+//! Finds the previous version of a row that was overwritten by a commit lost in a failover. The
+//! journals hold only the new version.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -15,16 +16,17 @@ use types::SqlResult;
 use super::spool::{Extent, Spool};
 use crate::services::Services;
 
-/// The limit on the size of `OldRows::remembered`.
+/// The maximum number of row versions that `OldRows::remembered` tracks.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// A row id starts with its node's clock reading, which is at most this far ahead of the commit
-/// timestamp.
+/// The most by which the time in a generated row id can be ahead of the row's commit timestamp. A
+/// row id starts with a reading of its node's clock.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
     Absent,
     Known(Bytes),
-    /// The old row is unknown. If it existed, the new primary has it under the same key.
+    /// The old row's values are unknown. If the row existed, the new primary stores it under the
+    /// same key.
     UnderSameKey,
     Unknown,
 }
@@ -32,11 +34,12 @@ pub enum OldRow {
 pub struct OldRows {
     services: Arc<Services>,
     fork: Timestamp,
-    /// Set if storage still has all versions since the fork.
+    /// Set if storage still has all row versions since the fork. The pin keeps them from being
+    /// garbage-collected.
     pin: Option<SnapshotPin>,
-    /// Used only if `pin` is `None`: the last version that the lost commits wrote of each row
-    /// without a primary key. The replay gives such rows new keys, so it must find them by their
-    /// values.
+    /// For each row of a table without a primary key, the last version that the lost commits wrote.
+    /// The replay gives such rows new keys, so it must find them by their values. Used only if
+    /// storage no longer has the old versions (`pin` is `None`).
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
@@ -54,7 +57,7 @@ impl OldRows {
         self.pin.is_some()
     }
 
-    /// The row before the commit at `tau`.
+    /// The version of the row at `key` just before the commit at `tau`, as far as it is known.
     pub fn get(&self, key: &[u8], has_primary_key: bool, tau: Timestamp) -> SqlResult<OldRow> {
         if self.storage_has_fork() {
             let row = self.services.read_row(key, tau.minus_nanos(1))?;

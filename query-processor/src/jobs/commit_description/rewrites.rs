@@ -77,10 +77,11 @@ fn key_columns(table: &Relation) -> Vec<&Column> {
     columns.collect()
 }
 
-/// The guard for when the old rows are no longer known. Returns statements to run before the
-/// replacement, and statements to run after it that fail if a key or a value has changed. If the
-/// table has no primary key, or the key's columns or types change, the key check compares only row
-/// counts.
+/// Builds the SQL that keeps the replay of a table rewrite from discarding changes made on the new
+/// primary, for the case that the table's old rows are no longer known. Returns statements to run
+/// before the rows are replaced, and statements to run afterwards that fail if a key or a value has
+/// changed. If the table has no primary key, or the key's columns or types change, the key check
+/// compares only row counts.
 ///
 /// A changed value comes either from the rewrite itself or from a write on the new primary. Only
 /// the operator can tell which, so `replay.overwrite` disables the value check.
@@ -120,8 +121,8 @@ pub fn check_unchanged(
     )
 }
 
-/// Locks the table. Otherwise, under READ COMMITTED, a row written after the comparison would be
-/// deleted unchecked.
+/// The statement that locks a table before the replay compares and replaces its rows. Without the
+/// lock, under READ COMMITTED, a row written after the comparison would be deleted unchecked.
 fn lock(table: &str) -> String {
     format!("LOCK TABLE ONLY {table};\n")
 }

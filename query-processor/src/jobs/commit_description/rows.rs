@@ -26,7 +26,8 @@ fn by_name(fields: &Fields<'_>) -> Columns {
     fields.iter().map(|(column, value)| (column.name.clone(), value.clone())).collect()
 }
 
-/// `None` for the deletion of a row that did not exist.
+/// Describes the change of one row, and adds the SQL for it to `replay`. Returns `None` for the
+/// deletion of a row that did not exist.
 pub fn describe(
     (printer, relation): (&Printer, &Arc<Relation>),
     (key, change, tau): (&[u8], RowChange<'_>, Timestamp),

@@ -28,7 +28,7 @@ const STATEMENT_BYTES: usize = 1 << 20;
 /// How a statement identifies one row.
 pub enum Target<'a> {
     Key(&'a Fields<'a>),
-    /// Any row with these values.
+    /// Identifies the row by its column values; any row with these values will do.
     Values(&'a Fields<'a>),
     Ctid(&'a str),
 }
@@ -90,9 +90,10 @@ fn key_condition(key: &Fields<'_>) -> String {
 /// The statement template that the rows of one batch share.
 #[derive(PartialEq)]
 enum Template {
-    /// The items go between `head` and `tail`.
+    /// A statement made of `head`, the batch's items joined by `separator`, and `tail`.
     Joined { head: String, separator: &'static str, tail: &'static str },
-    /// The items are values of this expression.
+    /// A DELETE that finds rows by their values. Each item of the batch is a value of the SQL
+    /// expression `image`, which joins a row's columns into one string.
     DeleteByImage { table: String, image: String },
 }
 
@@ -131,8 +132,8 @@ impl Batch {
     }
 }
 
-/// Adds a row to the open batch. If the row needs a new batch, returns the statement of the
-/// previous one.
+/// Adds a row to the batch in `open`. If the row needs a new batch, returns the SQL statement for
+/// the finished one.
 fn add(
     open: &mut Option<Batch>,
     (table, relation): (&str, &Relation),
@@ -155,7 +156,7 @@ fn add(
     full.map(Batch::statement)
 }
 
-/// The script's state across transactions.
+/// The state of the replay script that lasts from one transaction to the next.
 pub struct Script {
     database: Option<String>,
     inserts: Spool,
@@ -173,7 +174,7 @@ impl Script {
     }
 }
 
-/// One transaction of the script.
+/// Writes one transaction of the script that replays the commits lost in a failover.
 pub struct Replay<'a> {
     script: &'a mut Script,
     output: &'a mut dyn Write,
@@ -181,7 +182,8 @@ pub struct Replay<'a> {
     is_open: bool,
     deletes: Option<Batch>,
     inserts: Option<Batch>,
-    /// Full batches of inserts, which are written after the last delete.
+    /// The locations in the spool file of finished INSERT statements. They are written to the
+    /// script after the transaction's last DELETE.
     spooled: Vec<Extent>,
     stops: Vec<String>,
 }
@@ -200,7 +202,8 @@ impl Replay<'_> {
             let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
             let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
             let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // psql also parses the argument as an identifier.
+            // Double the quotation marks, because psql also parses the argument of `\connect` as an
+            // identifier.
             let quoted = quoted.replace('"', r#""""""#);
             self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
             self.write("SET client_encoding = 'UTF8';\n")?;

@@ -1,4 +1,5 @@
-//! A temporary file for rows that the export reads before it can describe them.
+//! A temporary file that holds rows of lost commits until they can be described, for example until
+//! their table's definition is known.
 
 use std::path::Path;
 

@@ -21,8 +21,8 @@ use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_rewriting;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// The batch size for steps that only encode rows for the sorter. They write no rows, so it can be
-/// larger.
+/// The number of rows per transaction while a table rewrite only encodes rows for sorting. Such a
+/// transaction writes no rows, so its batch can be larger than usual.
 const SORT_STEP_ROWS: Threshold = Threshold::new(20_000, 1..=64);
 
 impl Rewrite<'_> {
@@ -38,7 +38,8 @@ impl Rewrite<'_> {
         }
         let mut sorter = new_sorter(&self.system.services);
         while let Some(rows) = self.read(&mut start, SORT_STEP_ROWS).await? {
-            // The scan counts as half of the work.
+            // The copy first scans the rows and then writes them. Count each scanned row as half a
+            // row of progress.
             let progress = rows.len().div_ceil(2) as u64;
             let encoded = self.write(Step::Encode(rows), progress).await?;
             let push = move || {

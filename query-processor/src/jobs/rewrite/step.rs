@@ -14,7 +14,8 @@ use crate::execution::environment::StatementEnvironment;
 /// Keys with their values.
 pub type Pairs = Vec<(Bytes, Bytes)>;
 
-/// The rows are in the old table's format.
+/// The row work of one transaction of a table rewrite. Its input rows are in the old table's
+/// format.
 pub enum Step {
     /// Removes the rows `before` from the new table, and inserts the rows `after`.
     Replace { before: Pairs, after: Pairs },
@@ -26,11 +27,12 @@ pub enum Step {
 pub struct Definitions {
     pub old: Arc<Relation>,
     pub new: Arc<Relation>,
-    /// See [`Conversion::new`].
+    /// For each leading column of `new`, the SQL expression that computes it from the old row.
+    /// `None` keeps the column's value.
     pub columns: Vec<Option<String>>,
 }
 
-/// The result of [`Step::Encode`].
+/// The key-value pairs of the new table and its indexes, as produced by [`Step::Encode`].
 #[derive(Default)]
 pub struct Encoded {
     bytes: Vec<u8>,
@@ -49,7 +51,8 @@ impl Encoded {
 }
 
 impl Step {
-    /// `environment` must see the new definition. Blocks.
+    /// Converts the rows and applies this step in the transaction of `environment`, which must see
+    /// the table's new definition. Blocks the thread.
     pub fn run(
         &self,
         environment: &Arc<StatementEnvironment>,

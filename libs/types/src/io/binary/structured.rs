@@ -8,7 +8,7 @@ use crate::snapshot::Snapshot;
 use crate::text_search::{Lexeme, MAX_POSITION, Operand, Position, Query, Vector};
 use crate::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-/// The byte before the text of `jsonpath` and the `ltree` types.
+/// The version byte that precedes the text in the binary form of `jsonpath` and the `ltree` types.
 pub(super) const TEXT_VERSION: u8 = 1;
 
 /// Node kinds and operators of `tsquery`.
@@ -54,7 +54,7 @@ pub(super) fn send_text(type_oid: Oid, text: &str, out: &mut BytesMut) -> SqlRes
     Ok(())
 }
 
-/// Prefix order, with the right operand first.
+/// Writes a `tsquery` in binary form: its nodes in prefix order, with the right operand first.
 fn send_query(query: &Query, out: &mut BytesMut) {
     limits::check();
     match query {

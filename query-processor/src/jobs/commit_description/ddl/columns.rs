@@ -18,7 +18,8 @@ pub fn is_identity(column: &Column) -> bool {
     matches!(column.generated, Generated::IdentityAlways | Generated::IdentityByDefault)
 }
 
-/// The column that the text of [`Planner::column_definition`] creates.
+/// The column descriptor that results from running the SQL of [`Planner::column_definition`] for
+/// `column`.
 pub fn as_defined(column: &Column) -> Column {
     Column {
         not_null: is_identity(column),

@@ -58,7 +58,8 @@ fn is_in_hierarchy(table: &Relation) -> bool {
         || table.inheritance.had_children
 }
 
-/// The relation without the properties that need a separate statement or clause.
+/// A copy of the relation without the properties that the basic CREATE statement does not set, such
+/// as grants, comment and triggers.
 fn plain(relation: &Relation) -> Relation {
     Relation {
         grants: None,
@@ -195,7 +196,8 @@ impl<'a> Planner<'a> {
         self.differences(before, after)
     }
 
-    /// Deletes the table's old rows, which the commit's rows replace, under a [guard](rewrites).
+    /// Replays a table rewrite by deleting the table's old rows, which the commit's rows replace. A
+    /// [guard](rewrites) fails the script if that would discard changes made on the new primary.
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -254,8 +256,8 @@ impl<'a> Planner<'a> {
         self.grants((&object, ""), owners, &relation_grants(before), &relation_grants(after));
         let object = format!("{} {name}", keyword(after));
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
-        // The fields copied here are handled above, follow from other objects' statements, or are
-        // internal.
+        // Copy the fields that need no comparison from `after`. They are handled above, are set by
+        // the statements of other objects, or are internal.
         let mut inheritance = created.inheritance.clone();
         inheritance.had_children = after.inheritance.had_children;
         let created = Relation {

@@ -49,8 +49,8 @@ pub fn reuses_names(changes: &[Redefinition]) -> bool {
 }
 
 impl Planner<'_> {
-    /// If the commit reuses names, renames an object to a temporary name and returns that name,
-    /// which needs no quotes.
+    /// If the commit passes names between objects, as in a swap, emits a rename of one object to a
+    /// temporary name. Returns that name, which needs no quotes.
     pub(super) fn vacate(
         &mut self,
         step: Step,
