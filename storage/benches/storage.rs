@@ -17,7 +17,7 @@ use rand::{Rng, SeedableRng};
 use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, Storage, StorageOptions};
 use uuid::Uuid;
 
-/// The server's allocator.
+/// The benchmark uses the same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -31,7 +31,7 @@ fn key(number: u64) -> Bytes {
     key.into()
 }
 
-/// Transactions of one write each.
+/// Builds a delivery with one single-write transaction for each of `keys`.
 fn delivery(tau: &mut u64, keys: impl Iterator<Item = u64>, random: &mut StdRng) -> Delivery {
     let transactions: Vec<DecidedTransaction> = keys
         .map(|number| {

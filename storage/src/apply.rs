@@ -113,7 +113,7 @@ impl<'a> BatchBuilder<'a> {
         self.locks_logged_at
     }
 
-    /// Bytes of the versions that move to the history.
+    /// The total size of the superseded row versions that this batch moves to `History`.
     pub fn superseded_bytes(&self) -> u64 {
         self.superseded_bytes
     }
@@ -122,8 +122,9 @@ impl<'a> BatchBuilder<'a> {
         self.size_bytes
     }
 
-    /// Transactions must be added in order of `tau_commit`. Only the rows in `share` are stored,
-    /// but every outcome is.
+    /// Adds a transaction to the batch. Transactions must be added in order of `tau_commit`. Only
+    /// the rows in the storage shard `share` are stored, but the transaction's outcome is always
+    /// recorded.
     pub fn add(
         &mut self,
         transaction: &'a DecidedTransaction,
@@ -201,7 +202,8 @@ impl<'a> BatchBuilder<'a> {
         if self.newest.any_changed(|key, at| at == tau && key.starts_with(&deletion.start)) {
             deletion.note_write();
         }
-        // The history of the deleted rows must be collected before they are purged.
+        // Close the current garbage record first, so that the old versions of the deleted rows are
+        // collected before the range is purged.
         self.close_garbage();
         deletion.store(&mut self.batch);
         Arc::make_mut(self.deletions.get_or_insert_default()).insert(Arc::new(deletion));
@@ -225,9 +227,9 @@ impl<'a> BatchBuilder<'a> {
         let row = old.value.as_ref().ok_or_else(|| corrupt(&"a deleted row"))?;
         let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
         let sum = add_to_columns(row, deltas).map_err(|error| corrupt(&error))?;
-        // Deltas do not conflict, so two journals may commit two of them at the same timestamp. No
-        // read falls between them, because the watermark reaches that timestamp only after both are
-        // applied.
+        // Equal timestamps are possible: deltas do not conflict, so two journals may each commit a
+        // delta to this row at the same timestamp. The intermediate value need not be kept, because
+        // the watermark reaches that timestamp only after both deltas are applied.
         match old.tau.cmp(&tau) {
             Ordering::Less => self.supersede(&row_delta.key, &old),
             Ordering::Equal => {}
@@ -301,8 +303,9 @@ impl<'a> BatchBuilder<'a> {
         self.close_outcomes();
         let keys = self.newest.len();
         self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
-        // `Latest` is written after `History`, because readers may see a prefix of the batch; see
-        // `KvEngine`. Key order makes each memtable insertion follow the path of the previous one.
+        // Write `Latest` after `History`, because readers may see a prefix of the batch; see
+        // `KvEngine`. Write in key order, so that each memtable insertion follows the search path
+        // of the previous one.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());
             self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);
@@ -316,7 +319,8 @@ impl<'a> BatchBuilder<'a> {
     }
 }
 
-/// Whether no key is written in `Latest` before one of its versions is written in `History`.
+/// Whether the batch writes a key's `History` versions before it writes that key in `Latest`, for
+/// every key.
 fn is_history_first(batch: &WriteBatch) -> bool {
     let mut replaced = std::collections::BTreeSet::new();
     let history = batch.writes().enumerate().filter(|(_, write)| write.space == Space::History);

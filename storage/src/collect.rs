@@ -20,7 +20,8 @@ use crate::layout::{
     timed_key_tau,
 };
 
-/// The removals per batch. The writer lock is released between batches.
+/// The number of removals at which a garbage collection batch ends. The writer lock is released
+/// between batches.
 const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
 /// A collection queue (`Garbage` or `OutcomeTimes`) and the position reached in it. Removed records
@@ -37,12 +38,14 @@ impl Queue {
         Queue { space, collected_to: None, first: None }
     }
 
-    /// Writes the removals. After a failure the queue restarts from its front.
+    /// Writes a batch of removals to the engine. If that fails, the position in the queue is reset,
+    /// so that collection starts again from the front.
     fn write(&mut self, engine: &dyn KvEngine, batch: &WriteBatch) -> Result<(), EngineError> {
         engine.write(batch).inspect_err(|_| *self = Queue::new(self.space))
     }
 
-    /// Whether there may be something to collect. Cheap.
+    /// Whether the queue may have records at or below `horizon`. This check does not read the
+    /// engine.
     pub fn is_due(&self, horizon: Timestamp) -> bool {
         self.first.is_none_or(|first| first <= horizon)
     }
@@ -60,8 +63,8 @@ impl Queue {
         let mut records = view.range(self.space, start, Bound::Unbounded, Direction::Ascending);
         let mut removed = 0;
         let mut last = None;
-        // If the queue turns out to be empty, it need not be read again until the horizon advances:
-        // later records are above the current watermark.
+        // If the queue turns out to be empty, it need not be read again until the horizon advances,
+        // because any record added later has a timestamp above the current watermark.
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;
@@ -78,8 +81,8 @@ impl Queue {
     }
 }
 
-/// Runs one step of version collection and returns the number removed. Once the queue is no longer
-/// due, no garbage remains at or below the horizon.
+/// Runs one step of garbage collection, and returns the number of row versions removed. Once
+/// `queue.is_due(horizon)` is false, no garbage remains at or below the horizon.
 pub fn collect_versions(
     engine: &dyn KvEngine,
     queue: &mut Queue,
@@ -119,7 +122,8 @@ pub fn collect_versions(
     Ok(removed)
 }
 
-/// One step of collecting outcomes at or before `until`.
+/// Runs one step of garbage collection for the outcomes of transactions that committed at or before
+/// `until`. Returns the number of outcomes removed.
 pub fn collect_outcomes(
     engine: &dyn KvEngine,
     queue: &mut Queue,

@@ -36,7 +36,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// The position of the unfinished copy in `engine`, if that copy is labelled.
+    /// Reads from `engine` how far an unfinished incoming copy has got. Returns `None` if there is
+    /// no such copy, or if it has no label and so cannot be resumed.
     pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
         let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
         Ok(stored.and_then(|bytes| {
@@ -54,12 +55,13 @@ impl Position {
     }
 }
 
-/// The sending side of a copy.
+/// The sending side of a copy of one node's storage to another node.
 pub struct CopyOut {
     view: Arc<dyn KvView>,
-    /// The last pair sent, if the copy is labelled.
+    /// The position of the last pair sent. It is tracked only for a copy that has a label, and so
+    /// can be resumed.
     position: Option<Position>,
-    /// The spaces still to be sent, in reverse order.
+    /// The key spaces that remain to be sent, in reverse order.
     spaces: Vec<Space>,
     /// If set, only the newest versions of this table's rows are sent.
     only: Option<TableId>,
@@ -114,13 +116,14 @@ fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<()
 }
 
 impl CopyOut {
-    /// A labelled copy of the same snapshot, from its start. `self` must not have produced a chunk
-    /// yet.
+    /// Returns a resumable copy of the same snapshot, from its start and identified by `label`.
+    /// `self` must not have produced a chunk yet.
     pub fn labelled(&self, label: Label) -> CopyOut {
         self.resumed(Position { label, space: 0, key: Vec::new() })
     }
 
-    /// As [`CopyOut::labelled`], from the pair after `position`.
+    /// Like [`CopyOut::labelled`], but the returned copy resumes at the key-value pair that follows
+    /// `position`.
     pub fn resumed(&self, position: Position) -> CopyOut {
         let mut spaces = self.spaces.clone();
         spaces.retain(|space| *space as u8 >= position.space);
@@ -229,7 +232,7 @@ mod tests {
 
     /// Checks: I2
     #[test]
-    fn copy_excludes_later_commits() {
+    fn storage_copy_excludes_commits_after_it_began() {
         let options = StorageOptions::default();
         let first = Storage::open(Arc::new(MemoryEngine::default()), options.clone());
         let first = first.expect("opens");
@@ -262,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn resumed_copy_equals_uninterrupted_copy() {
+    fn resumed_storage_copy_equals_uninterrupted_copy() {
         let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
         let storage = storage.expect("opens");
         (1..20).for_each(|round| apply(&storage, round * 10, b"row"));

@@ -29,7 +29,8 @@ use crate::storage_metrics::StorageMetrics;
 
 /// The most rows examined in one call, so that the caller can check for cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
-/// A scan with at most this limit counts as a point lookup, and so may trigger a row cache load.
+/// A scan whose row limit is at most this number is treated like a point lookup: its cache misses
+/// are counted, and may trigger a load into the row cache.
 const SHORT_SCAN_ROWS: Threshold = Threshold::new(256, 1..=8);
 /// The number of key bytes used to interpolate split points.
 const CUT_BYTES: usize = 8;
@@ -43,9 +44,12 @@ impl From<EngineError> for ReadError {
     }
 }
 
-/// The newest version of `key` at or before `tau`, read entirely from one view. A lookup in
-/// `Latest` outside the view may have seen a batch whose `History` writes the view lacks; in the
-/// view, the older version is then still in `Latest`.
+/// Returns the newest version of `key` at or before `tau`, reading both `Latest` and `History` from
+/// `view`.
+///
+/// `Latest` must be read again here. An earlier lookup outside the view may have seen a newer
+/// batch, whose `History` writes the view lacks. In the view, the older version is then still in
+/// `Latest`.
 pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let Some(stored) = view.get(Space::Latest, key)? else {
         return Ok(None);
@@ -89,11 +93,12 @@ fn superseded(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<By
 
 /// The source of the next rows.
 enum Source {
-    /// Not yet chosen for the remaining range.
+    /// No source of rows has been chosen yet for the remaining key range.
     Unknown,
     /// Rows `at..until` of a cached span, in the scan's direction.
     Span { span: Arc<Span>, at: usize, until: usize },
-    /// The engine, up to the next cached span or the end of the range.
+    /// Rows are read from the engine until the key `until`, where the next cached span begins or
+    /// the scanned range ends.
     Engine { pairs: Pairs, until: Bytes },
 }
 
@@ -109,7 +114,7 @@ pub struct Cursor {
     run: Option<TombstoneRun>,
     direction: Direction,
     filter: Option<Arc<dyn RowFilter>>,
-    /// The remaining range, including the current source.
+    /// The key range that remains to be scanned, including the part that `source` covers.
     start: Bytes,
     end: Bytes,
     /// The last key examined; empty before the first.
@@ -164,7 +169,8 @@ impl Cursor {
         Box::new(part)
     }
 
-    /// The first key of the range in `direction`; empty if there is none.
+    /// Returns the first key of `start..end` in the order of `direction`, or an empty key if the
+    /// range has none.
     fn first_key(
         &self,
         start: &[u8],
@@ -230,13 +236,14 @@ impl Cursor {
             cache.load(&self.snapshot, first)?;
             next = cache.next(&self.start, &self.end, self.direction);
         }
-        // A read below the horizon may need versions that were collected before the span was
-        // cached.
+        // A read below the horizon must bypass the cache, because it may need versions that were
+        // garbage collected before the span was cached.
         let is_kept = matches!(next, Next::Span(_));
         Ok(if is_kept && self.snapshot.is_below_horizon() { Next::Gap(None) } else { next })
     }
 
-    /// Advances the remaining range past the exhausted source.
+    /// Finishes the current source of rows (a cached span or an engine stream), and removes the
+    /// keys that it covered from the range that remains to be scanned.
     fn end_source(&mut self) {
         let after = match std::mem::replace(&mut self.source, Source::Unknown) {
             Source::Unknown => return,
@@ -320,7 +327,8 @@ impl ScanCursor for Cursor {
         };
         self.metrics.read_bytes.increment(progress.read_bytes);
         if matches!(result, Ok(true)) {
-            // The caller may keep the cursor idle for a long time.
+            // Detach the engine view, so that it does not retain later writes in memory. The caller
+            // may keep the cursor idle for a long time.
             self.snapshot.detach();
         }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
@@ -496,9 +504,9 @@ impl Cursor {
     }
 }
 
-/// Passes the row's version at the snapshot to the visitor, if there is one and it passes the
-/// filter. `find_older` is [`as_of`], or [`superseded`] if the snapshot's view is at least as new
-/// as `stored`.
+/// Finds the version of a row that the snapshot sees. If there is one and it passes the filter,
+/// passes it to the visitor. `find_older` looks up an older version when `stored` is too new: it is
+/// [`as_of`], or [`superseded`] if the snapshot's view is at least as new as `stored`.
 fn visit_row(
     snapshot: &ScanSnapshot,
     find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,
@@ -539,7 +547,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn split_points_ascend_within_the_range() {
+    fn scan_split_points_ascend_within_the_key_range() {
         let key = |number: u32| [b"table".as_slice(), &number.to_be_bytes()].concat();
         let found = split_points(&key(10), &key(1010), 4);
         let expected: Vec<u32> = vec![260, 510, 760];

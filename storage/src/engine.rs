@@ -56,7 +56,8 @@ pub enum EngineError {
     /// Another process has the files open.
     #[error("storage is in use by another process")]
     Locked,
-    /// The base of a clone cannot be read now: nothing was written, try again later.
+    /// This is a clone, and the read-only base that holds its unchanged rows cannot be read right
+    /// now. Nothing was written, and the operation can be retried later.
     #[error("{0}")]
     Unavailable(String),
     /// The stored data is invalid. The process must exit.
@@ -106,7 +107,7 @@ impl WriteBatch {
         self.bytes.reserve(writes + bytes);
     }
 
-    /// The value is the concatenation of `parts`.
+    /// Adds a write of `key` to the batch. The value is the concatenation of `parts`.
     pub fn put(&mut self, space: Space, key: &[u8], parts: &[&[u8]]) {
         let (start, key_end) = self.place_key(space, key);
         for part in parts {
@@ -162,7 +163,8 @@ pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// An ordered stream of borrowed keys and values. Skipping a pair copies nothing.
 pub trait PairStream: Send {
-    /// An error ends the stream.
+    /// Returns the next key and value, or `None` at the end of the stream. An error also ends the
+    /// stream.
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError>;
 }
 
@@ -203,7 +205,7 @@ pub trait KvView: Send + Sync {
 /// - A reader that needs whole batches, such as a copy, opens its view while no batch is being
 ///   written.
 pub trait KvEngine: Send + Sync + 'static {
-    /// The newest value; empty keys and values are allowed.
+    /// Returns the current value of `key`. Keys and values may be empty.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
     /// As `get` for several keys, in their order.
@@ -214,14 +216,16 @@ pub trait KvEngine: Send + Sync + 'static {
     /// A snapshot of the current state, retained while the view or one of its streams exists.
     fn view(&self) -> Box<dyn KvView>;
 
-    /// Writes all or nothing; not durable until `persist`.
+    /// Writes the batch atomically. The batch is not guaranteed to be durable until `persist` is
+    /// called.
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError>;
 
     /// Returns when all batches written before the call survive a loss of power.
     fn persist(&self) -> Result<(), EngineError>;
 
-    /// Durably drops those pairs in `start..end` that can be dropped cheaply. Older values of their
-    /// keys may reappear. It may be slow, and may run concurrently with the writer.
+    /// Durably drops the key-value pairs in `start..end` that can be dropped cheaply, such as whole
+    /// files. Older values of the dropped keys may reappear. The call may be slow, and may run
+    /// concurrently with the writer.
     fn drop_files(&self, _space: Space, _start: &[u8], _end: &[u8]) -> Result<(), EngineError> {
         Ok(())
     }

@@ -24,14 +24,15 @@ pub enum PinOwner {
     Peer,
 }
 
-/// Indexed by [`PinOwner`].
+/// The number of snapshot pins at each timestamp, in one map for each [`PinOwner`].
 type Pins = [BTreeMap<Timestamp, usize>; 2];
 
 fn oldest(pins: &Pins) -> Option<Timestamp> {
     pins.iter().filter_map(|pins| pins.keys().next().copied()).min()
 }
 
-/// Only advances, and never past a pin.
+/// The garbage collection horizon: the oldest timestamp that can still be read. It only advances,
+/// and never passes a snapshot pin.
 #[derive(Clone, Debug)]
 pub struct Horizon {
     shared: Arc<Shared>,
@@ -47,7 +48,9 @@ impl Horizon {
         Timestamp(self.shared.horizon.load(Ordering::SeqCst))
     }
 
-    /// A pin below the horizon restores nothing: reads at its timestamp are still rejected.
+    /// Pins `tau`, so that the horizon does not pass it until the returned pin is dropped. Pinning
+    /// a timestamp that is already below the horizon restores nothing: reads at it are still
+    /// rejected.
     pub fn pin(&self, owner: PinOwner, tau: Timestamp) -> SnapshotPin {
         *self.shared.pins.lock()[owner as usize].entry(tau).or_default() += 1;
         let shared = self.shared.clone();

@@ -61,7 +61,8 @@ pub fn latest_header(tau: Timestamp, value: Option<&Bytes>) -> [u8; LATEST_HEADE
     header
 }
 
-/// Replaces `version` with `value` as `Latest` stores it.
+/// Encodes `value` and its timestamp in the format of the `Latest` space. The result overwrites the
+/// buffer `version`.
 pub fn encode_latest(tau: Timestamp, value: &[u8], version: &mut Vec<u8>) {
     version.clear();
     version.extend_from_slice(&tau.0.to_be_bytes());
@@ -69,13 +70,14 @@ pub fn encode_latest(tau: Timestamp, value: &[u8], version: &mut Vec<u8>) {
     version.extend_from_slice(value);
 }
 
-/// A version from `Latest`: its timestamp and its value, `None` for a deletion.
+/// Decodes a row version from the `Latest` space into its timestamp and its value. The value is
+/// `None` for a deletion.
 pub fn split_latest(stored: &[u8]) -> Result<(Timestamp, Option<&[u8]>), EngineError> {
     let tau = timestamp_at(stored, 0).ok_or_else(|| corrupt("a version without a timestamp"))?;
     Ok((tau, split_kind(stored, TAU_BYTES)?))
 }
 
-/// A version from `History`.
+/// Decodes a row version from the `History` space into its value, or `None` for a deletion.
 pub fn split_history(stored: &[u8]) -> Result<Option<&[u8]>, EngineError> {
     split_kind(stored, 0)
 }
@@ -176,9 +178,11 @@ pub struct Garbage {
 pub enum GarbageKind {
     /// The version of `key` at `tau`, which has been superseded.
     Version = 0,
-    /// The deletion of `key` at `tau`, if it is still the newest version.
+    /// The tombstone that deleted `key` at `tau`. It is removed only if it is still the key's
+    /// newest version.
     Tombstone = 1,
-    /// A row of the lock log, which only snapshots before `tau` need. Since cluster version 2.
+    /// A row of the lock log (the record of locks that commits held), which only snapshots before
+    /// `tau` need. This kind exists since cluster version 2.
     Expiring = 2,
 }
 
@@ -285,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn records_round_trip_and_reject_truncation() {
+    fn storage_metadata_records_round_trip_and_reject_truncation() {
         let applied = Applied {
             watermark: Timestamp(9),
             catalog_changed_at: Timestamp(4),

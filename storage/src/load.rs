@@ -25,21 +25,22 @@ impl<'a> BulkLoad<'a> {
         BulkLoad { engine, tau }
     }
 
-    /// The last key that is loaded.
+    /// The highest key that has been loaded so far.
     pub fn last_key(&self) -> Result<Option<Vec<u8>>, EngineError> {
         let all = Bound::Unbounded;
         let mut pairs = self.engine.view().range(Space::Latest, all, all, Direction::Descending);
         Ok(pairs.next()?.map(|(key, _)| key.to_vec()))
     }
 
-    /// Loads `rows`, which ascend and follow [`BulkLoad::last_key`].
+    /// Loads `rows`. Their keys must be in ascending order, and above [`BulkLoad::last_key`].
     pub fn append(&self, rows: &mut dyn PairStream) -> Result<(), EngineError> {
         let mut versions = Versions { rows, tau: self.tau, version: Vec::new() };
         while self.engine.ingest(Space::Latest, &mut versions)? {}
         Ok(())
     }
 
-    /// Makes the rows readable.
+    /// Completes the load: durably sets the watermark and the horizon to the load's timestamp,
+    /// which makes the rows readable.
     pub fn finish(self) -> Result<(), EngineError> {
         let applied =
             Applied { watermark: self.tau, catalog_changed_at: self.tau, ..Applied::default() };

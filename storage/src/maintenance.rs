@@ -10,11 +10,11 @@ use crate::engine::EngineError;
 use crate::layout::Applied;
 use crate::storage::Storage;
 
-/// The most garbage items removed per round. At one round a second, this far exceeds the rate at
-/// which garbage is produced.
+/// The most garbage items that one pass of the maintenance thread removes. At one pass per second,
+/// this far exceeds the rate at which garbage is produced.
 const COLLECT_PER_ROUND: u64 = 200_000;
 
-/// Set while there are unflushed writes. Setting it wakes the thread.
+/// A flag that is set while storage has unflushed writes. Setting it wakes the maintenance thread.
 #[derive(Default)]
 pub(crate) struct DirtyFlag {
     state: Mutex<State>,
@@ -109,7 +109,8 @@ fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), Engin
     let applied = storage.persist()?;
     events.durable(&applied);
     let collected = match storage.collect(COLLECT_PER_ROUND) {
-        // Removals need disk space too. The next round retries.
+        // A full disk is not fatal here. Garbage collection needs disk space to write its removals,
+        // and the next pass tries again.
         Err(EngineError::Full { .. }) => 0,
         other => other?,
     };

@@ -1,25 +1,28 @@
-//! Storage's pending operations, for the detection of stalled disks. No clock is read: if two
-//! samples have the same number, no operation finished between them.
+//! Reports storage's pending operations, so that a stalled disk can be detected. This module reads
+//! no clock. It exposes progress counters instead: if two samples show the same value, no operation
+//! finished between them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A sample of storage's pending operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageProgress {
-    /// The number of the batch that is being applied.
+    /// `None` unless a batch is being applied. Otherwise a counter that changes whenever applying
+    /// makes progress, so that a stall shows as an unchanged value.
     pub pending_batch: Option<u64>,
-    /// The number of the flush in progress.
+    /// `None` unless a flush is in progress. Otherwise a counter that changes whenever a flush
+    /// finishes, so that a stall shows as an unchanged value.
     pub pending_flush: Option<u64>,
 }
 
-/// Counts one kind of operation.
+/// Tracks the progress of one kind of storage operation, such as batches or flushes.
 #[derive(Default)]
 pub(crate) struct Operations {
     running: AtomicU64,
     steps: AtomicU64,
 }
 
-/// An operation that has not finished.
+/// A guard that marks an operation as in progress until it is dropped.
 pub(crate) struct Running<'a>(&'a Operations);
 
 impl Operations {
@@ -50,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pending_operation_number_changes_with_each_step() {
+    fn storage_progress_counter_changes_with_each_step_of_an_operation() {
         let operations = Operations::default();
         assert_eq!(operations.pending(), None);
         let running = operations.begin();

@@ -33,15 +33,16 @@ pub struct RangeDeletion {
     pub start: Bytes,
     pub end: Bytes,
     pub tau: Timestamp,
-    /// Whether the range may have newer versions, which must survive the purge. Locked while files
-    /// are dropped.
+    /// Whether the range may contain versions that are newer than this tombstone, and so must
+    /// survive when the deleted rows are purged. The lock is held while the purge drops files.
     has_later_writes: Mutex<bool>,
     /// A copy of `has_later_writes` that readers can check without the lock.
     is_mixed: AtomicBool,
 }
 
 impl RangeDeletion {
-    /// `None` unless `prefix` is within one table.
+    /// Creates a range tombstone at `tau` for all keys that start with `prefix`. Returns `None`
+    /// unless `prefix` is within one table.
     pub fn new(prefix: &[u8], tau: Timestamp) -> Option<RangeDeletion> {
         table_of(prefix)?;
         Some(RangeDeletion {
@@ -98,9 +99,10 @@ impl RangeDeletion {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
-            // If the range was written again, its point tombstones are kept. Such a write may have
-            // left one for an earlier range deletion, and that tombstone must hide the key's
-            // versions in `History` until garbage collection removes both.
+            // Remove the pairs that are older than the range tombstone, but keep point tombstones
+            // if the range has been written since. A later write to a key may have left a point
+            // tombstone that stands for an earlier range deletion. It must hide the key's versions
+            // in `History` until garbage collection removes the tombstone and those versions.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
                 batch.remove(Space::Latest, key);
@@ -171,8 +173,9 @@ impl RangeDeletions {
         Ok(RangeDeletions { any: AtomicBool::new(!set.0.is_empty()), set: RwLock::new(set.into()) })
     }
 
-    /// A reader must call this before it reads the engine or the row cache, because a purge removes
-    /// the pairs before the range tombstone.
+    /// Returns the current range tombstones, or `None` if there are none. A reader must call this
+    /// before it reads the engine or the row cache, because a purge removes the deleted rows first
+    /// and the range tombstone last.
     pub fn current(&self) -> Option<Arc<DeletionSet>> {
         self.any.load(Ordering::Acquire).then(|| Arc::clone(&self.set.read()))
     }

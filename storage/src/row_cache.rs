@@ -61,14 +61,15 @@ use rows::Rows;
 
 /// The number of miss counters. Indexes are hashed to them.
 const COUNTERS: usize = 256;
-/// Invalidations lower an index's miss counter by at most this many times `misses_per_drop`.
+/// A lower bound for an index's miss counter: invalidations stop lowering the counter once it has
+/// reached `-DROPS_MAX * misses_per_drop`.
 const DROPS_MAX: i32 = 1_000;
 /// The most written keys that are recorded while spans are being built.
 const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
-/// The most eviction candidates examined for one new span.
+/// The most cached spans that are examined as eviction candidates to make room for one new span.
 const VICTIMS: usize = 8;
-/// After a span is discarded, the scan skips this many spans, so that it does not keep copying a
-/// table that is larger than the cache.
+/// After the cache has rejected a new span, the scan leaves this many spans' worth of rows
+/// uncached. It thus does not keep copying a table that is larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
@@ -80,14 +81,15 @@ pub struct RowCacheOptions {
     pub bytes: usize,
     pub span_rows: usize,
     pub span_bytes: usize,
-    /// The engine rows that a scan reads before it starts to cache them. Scans of a whole index
-    /// start at once.
+    /// The number of rows that a scan reads from the engine before it starts to cache them. A scan
+    /// of a whole index starts caching at once.
     pub copy_after_rows: usize,
     /// A scan that begins with tombstones reports them to the cache each time it has passed this
     /// many.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
-    /// The penalty, in misses, for a span that a write invalidated.
+    /// How much an index's count of cache misses is lowered when a write invalidates one of its
+    /// cached spans. A lower count delays the next load into the cache.
     pub misses_per_drop: i32,
 }
 
@@ -105,7 +107,8 @@ impl Default for RowCacheOptions {
     }
 }
 
-/// All pairs of `Latest` from one key, inclusive, to another, exclusive.
+/// A cached key range: all key-value pairs of `Latest` from `start` (inclusive) to `end`
+/// (exclusive).
 pub struct Span {
     start: Bytes,
     end: Bytes,
@@ -152,8 +155,8 @@ impl Span {
 /// The next part of a scanned range.
 pub enum Next {
     Span(Arc<Span>),
-    /// An uncached gap. It extends to this boundary of the next span or, if `None`, to the end of
-    /// the range.
+    /// The scan begins in an uncached key range. That range extends to the given key, where the
+    /// next cached span is reached, or to the end of the scan if `None`.
     Gap(Option<Bytes>),
 }
 
@@ -170,8 +173,8 @@ struct State {
     recent_writes: VecDeque<(u64, Bytes)>,
     /// Entries of `recent_writes` up to this sequence number were discarded.
     discarded_up_to: u64,
-    /// The sequence number of the last purge. A view that was opened earlier may still contain the
-    /// purged pairs.
+    /// The cache's sequence number when rows under a range tombstone were last purged from the
+    /// engine. A view that was opened earlier may still contain those rows.
     purged: u64,
     builders: usize,
     hand: Bytes,
@@ -186,7 +189,8 @@ struct CacheMetrics {
 /// The cache of spans, recently read pairs and deleted ranges.
 pub struct RowCache {
     options: RowCacheOptions,
-    /// Odd while a batch is being written.
+    /// A counter that rises before and after each write of a batch, as in a seqlock. It is odd
+    /// while a batch is being written.
     sequence: AtomicU64,
     spans: AtomicU64,
     misses: [AtomicI32; COUNTERS],
@@ -286,13 +290,14 @@ impl RowCache {
         Writing { cache: self, replacements: self.recent.invalidate(batch) }
     }
 
-    /// As [`RowCache::read`], without caching the pair. Otherwise a replica without readers would
-    /// cache every write.
+    /// Like [`RowCache::read`], but does not cache the result. Applying a write uses this, because
+    /// otherwise a replica without readers would cache every written row.
     pub fn peek(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.recent.get(key).map_or_else(|| engine.get(Space::Latest, key), Ok)
     }
 
-    /// The `Latest` value of `key`, which is in no span.
+    /// Reads the `Latest` entry of a key that no cached span covers, and caches it as a recently
+    /// read pair.
     pub fn read(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if let Some(stored) = self.recent.get(key) {
             return Ok(stored);
@@ -335,14 +340,16 @@ impl RowCache {
             return None;
         }
         let span = self.state.read().span_containing(key)?.clone();
-        // An unconditional store would contend for the cache line with other readers.
+        // Set the flag only if it is not set yet. An unconditional store would contend for the CPU
+        // cache line with other readers.
         if !span.used.load(Ordering::Relaxed) {
             span.used.store(true, Ordering::Relaxed);
         }
         Some(span)
     }
 
-    /// The span or gap at which a scan of `start..end` in `direction` begins.
+    /// Returns the cached span, or the uncached gap, in which a scan of `start..end` in `direction`
+    /// begins.
     pub fn next(&self, start: &[u8], end: &[u8], direction: Direction) -> Next {
         if self.is_empty() {
             return Next::Gap(None);
@@ -378,9 +385,9 @@ impl RowCache {
         self.state.read().deleted.skip(start, tau)
     }
 
-    /// Records that a scan, which began at sequence number `seen`, found only tombstones from
-    /// `start` to `last`. Returns `false` if the index was written since, or nothing can be
-    /// recorded.
+    /// Records that a scan found only tombstones from `start` to `last`. `seen` is the cache's
+    /// sequence number when the scan began. Returns `false`, and records nothing, if the index has
+    /// been written since then, the range is not within one index, or the cache is disabled.
     pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| last.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
@@ -415,7 +422,8 @@ impl RowCache {
 
     /// Counts a cache miss. Returns whether the rows around `key` should be loaded now.
     pub fn missed(&self, key: &[u8]) -> bool {
-        // The blocks of a large transaction are read in order, and then deleted.
+        // Never load the staged blocks of a large transaction into the cache: they are read in
+        // order, and then deleted.
         if self.options.bytes == 0 || table_of(key) == Some(STAGED_TABLE) {
             return false;
         }
@@ -515,8 +523,8 @@ impl RowCache {
             return None;
         }
         state.builders += 1;
-        // Writes are recorded from here on, and this index has not been written since the view was
-        // opened.
+        // From here on, the cache records every written key. The check above showed that this index
+        // has not been written since the scan's view was opened, so no write is missed.
         let from = self.sequence();
         Some(SpanBuilder {
             cache: Arc::clone(self),
@@ -531,7 +539,8 @@ impl RowCache {
     fn install(&self, span: Span, from: u64) -> bool {
         let (mut state, seen) = (self.state.write(), span.sequence);
         let is_within = |key: &[u8]| &span.start[..] <= key && key < &span.end[..];
-        // Recorded writes up to `seen` are in the view, so only later ones invalidate the span.
+        // Check whether a write may have made the span outdated. Writes up to sequence number
+        // `seen` are already in the view that the span was built from, so only later ones count.
         let is_written = state.discarded_up_to > from
             || state.purged > seen
             || state.recent_writes.iter().any(|(sequence, key)| *sequence > seen && is_within(key));
@@ -619,14 +628,17 @@ pub struct SpanBuilder {
     rows: Rows,
     /// The cache's sequence number when the view was opened.
     seen: u64,
-    /// The sequence number from which written keys are recorded.
+    /// The cache's sequence number when this builder was created. From then on, the cache records
+    /// the keys that are written.
     from: u64,
-    /// The pairs still to be skipped because the last span was discarded.
+    /// How many more scanned rows to leave uncached. The builder pauses like this after the cache
+    /// has rejected its last span.
     paused_rows: usize,
 }
 
 impl SpanBuilder {
-    /// Adds the view's next pair. Returns `true` if it completes a span.
+    /// Adds the next key-value pair that the scan has read from the engine. Returns `true` if the
+    /// pair fills and completes the current span.
     pub fn push(&mut self, key: &[u8], stored: &[u8]) -> bool {
         if self.paused_rows > 0 {
             self.paused_rows -= 1;
@@ -665,7 +677,8 @@ impl SpanBuilder {
         }
     }
 
-    /// Starts the next span at `start`, after the scan has passed cached spans.
+    /// Makes the next span begin at `start`. The scan calls this after it has passed over spans
+    /// that were already cached.
     pub fn skip_to(&mut self, start: &Bytes) {
         self.rows = Rows::default();
         self.start = start.clone();

@@ -11,14 +11,14 @@ use crate::layout::split_latest;
 use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::row_cache::RowCache;
 
-/// The state that the scans at `tau` share. A scan that the row cache serves completely opens no
-/// engine view.
+/// The state that the parts of a scan at `tau` share. The engine view is opened on first use, so a
+/// scan that is served entirely from the row cache opens none.
 pub struct ScanSnapshot {
     engine: Arc<dyn KvEngine>,
     cache: Arc<RowCache>,
     horizon: Horizon,
     tau: Timestamp,
-    /// `None` if no range tombstone concerns the scan.
+    /// The range tombstones that the scan must apply. `None` if none of them concerns the scan.
     deletions: Option<Arc<DeletionSet>>,
     /// The row cache's sequence number before the first read.
     first_sequence: u64,
@@ -28,8 +28,8 @@ pub struct ScanSnapshot {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// Set to the horizon if that was already above `tau` just after the view was opened. The view
-    /// may then lack versions that the scan needs.
+    /// The horizon, if it was already above `tau` just after the view was opened. The view may then
+    /// lack versions that the scan needs, so reads are refused.
     refused: Option<Timestamp>,
 }
 
@@ -57,7 +57,7 @@ impl ScanSnapshot {
         self.deletions.as_deref()
     }
 
-    /// The range tombstone that has deleted this pair of `Latest`.
+    /// Returns the range tombstone, if any, that hides this row version of `Latest` from the scan.
     #[inline]
     pub fn deleting(&self, key: &[u8], stored: &[u8]) -> Option<&Arc<RangeDeletion>> {
         self.deletions.as_ref()?.deleting(key, split_latest(stored).ok()?.0, self.tau)
@@ -106,7 +106,8 @@ impl ScanSnapshot {
         self.open().sequence
     }
 
-    /// The view, if it contains every version that a read at `tau` needs.
+    /// Returns the engine view for this scan. Fails with `TooOld` if the view may lack a version
+    /// that a read at `tau` needs.
     pub fn view(&self) -> Result<&dyn KvView, ReadError> {
         let opened = self.open();
         match opened.refused {

@@ -44,8 +44,8 @@ const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     Keys(Vec<Bytes>),
-    /// The first rows of a range that are in the storage shard. System rows count as part of the
-    /// first slot.
+    /// Requests the first rows of a key range that belong to the storage shard `share`. Rows of
+    /// system tables count as belonging to the first hash slot.
     Range {
         start: Bytes,
         end: Bytes,
@@ -53,7 +53,8 @@ pub enum ReplicaRequest {
         share: StorageShard,
         rows: u32,
     },
-    /// Like `Range`, but omits most rows that fail one of the tests. Since cluster version 2.
+    /// Like `Range`, but the replica omits most of the rows that fail one of `tests`. This request
+    /// exists since cluster version 2.
     Filtered {
         range: Range,
         tests: Vec<ColumnTest>,
@@ -61,7 +62,7 @@ pub enum ReplicaRequest {
 }
 
 impl ReplicaRequest {
-    /// The slots that a replica must have to answer.
+    /// The storage shards (ranges of hash slots) that a replica must store to answer this request.
     pub fn shares(&self) -> Vec<StorageShard> {
         match self {
             ReplicaRequest::Keys(keys) => keys.iter().map(|key| StorageShard::of(key)).collect(),
@@ -84,7 +85,8 @@ pub struct Range {
 /// A replica's response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ReplicaResponse {
-    /// The values of the leading keys that fit into one page; at least one.
+    /// The values of the requested keys, in order. If they do not all fit into one response, only
+    /// the first ones are returned, but always at least one.
     Values(Vec<Option<Bytes>>),
     Page(Page),
 }
@@ -283,13 +285,14 @@ impl ReadStorage for Scattered {
     }
 }
 
-/// Merges the replicas' pages for one scan. Each slot is in `unfetched`, in `buffered`, or
-/// exhausted.
+/// Merges the pages that several replicas return for one scan. Each hash slot is either in
+/// `unfetched`, or in `buffered`, or has no more rows.
 struct MergedScan {
     replicas: Arc<dyn Replicas>,
-    /// The slots whose next page must be fetched.
+    /// The hash slot ranges whose next page of rows must be fetched from a replica.
     unfetched: Vec<StorageShard>,
-    /// The slots with fetched rows that are not yet returned.
+    /// The hash slot ranges whose fetched rows have not all been returned yet, each with those
+    /// rows.
     buffered: Vec<(StorageShard, Rows)>,
 }
 
@@ -334,7 +337,8 @@ impl PageSource for MergedScan {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         self.refill(rest, rows)?;
         let mut rows = VecDeque::new();
-        // Stop when a slot needs a new page, because its next row may precede all buffered rows.
+        // Stop merging as soon as a range of hash slots needs a new page, because that page's first
+        // row may precede all buffered rows.
         while self.unfetched.is_empty() {
             let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
             let first = match rest.direction {

@@ -1,8 +1,8 @@
-//! Looks up many keys of `Latest` at once, with a scan where they are close together.
+//! Looks up many keys of `Latest` at once, using a scan where the keys are close together.
 //!
-//! Applying a write needs the version before it. A point read searches every level of the engine,
-//! while the next pair of an open scan costs a fraction of that. The keys of a bulk load or a large
-//! UPDATE are neighbours, or lie in an empty range.
+//! Applying a write needs the key's previous version. A point read searches every level of the
+//! engine, while fetching the next pair of an open scan costs a fraction of that. The keys of a
+//! bulk load or a large UPDATE are neighbours, or lie in an empty range.
 
 use std::ops::Bound;
 
@@ -13,10 +13,11 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
-/// The fewest keys of one index that justify opening a scan.
+/// The smallest number of requested keys in one index for which a scan is tried instead of point
+/// lookups.
 pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
-/// A scan is abandoned when it has read more pairs than this per key, after an allowance of
-/// [`SCAN_KEYS_MIN`].
+/// A scan that replaces point lookups is abandoned once it has read more than this many stored
+/// pairs per requested key, beyond an initial allowance of [`SCAN_KEYS_MIN`] pairs.
 const PAIRS_PER_KEY: usize = 4;
 
 /// The `Latest` value of each key. Any order is correct, but only ascending keys are read with a
@@ -25,7 +26,7 @@ pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>,
     read_with(engine, keys, |key| engine.get(Space::Latest, key))
 }
 
-/// As [`read`], with `get` for the keys that no scan reads.
+/// Like [`read`], but calls `get` for each key that is looked up individually instead of by a scan.
 pub fn read_with(
     engine: &dyn KvEngine,
     keys: &[&[u8]],
@@ -44,8 +45,8 @@ pub fn read_with(
     Ok(values)
 }
 
-/// Reads the leading `keys` with one scan and appends their values. Stops early if the scan passes
-/// too many other pairs between them.
+/// Reads a prefix of `keys` with one scan, and appends their values to `values`. Stops early if the
+/// scan passes too many unrequested rows between the keys.
 fn scan(
     engine: &dyn KvEngine,
     keys: &[&[u8]],

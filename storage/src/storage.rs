@@ -49,7 +49,8 @@ struct Writer {
     stored: Applied,
     versions: Queue,
     outcomes: Queue,
-    /// The range tombstone whose rows are being removed, and the next key.
+    /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
+    /// at which to continue.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
     bulk_garbage: BulkGarbage,
 }
@@ -58,11 +59,12 @@ struct Writer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     Healthy,
-    /// Reads go on, writes wait for space (53100).
+    /// The disk is full. Reads continue, but no writes are applied until space is free (SQLSTATE
+    /// 53100).
     Full {
         reason: String,
     },
-    /// The process must restart.
+    /// Storage has failed permanently, and the process must restart.
     Failed {
         reason: String,
     },
@@ -107,10 +109,10 @@ impl Storage {
             None => Ok(Timestamp::ZERO),
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
-        // The stored watermark can be below the stored horizon, because the horizon follows the
-        // in-memory watermark, which is stored only with the next transaction. Reads at that
-        // watermark would fail. Raising it is safe: every commit up to the horizon was written
-        // before the horizon was stored.
+        // Raise the watermark to the stored horizon. The stored watermark can be lower, because the
+        // horizon follows the in-memory watermark, which is stored only with the next transaction.
+        // Reads at the lower watermark would fail. Raising it is safe: every commit up to the
+        // horizon was written before the horizon was stored.
         applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
@@ -200,7 +202,7 @@ impl Storage {
         self.horizon.pin(PinOwner::Peer, tau)
     }
 
-    /// Bytes in use.
+    /// The approximate number of bytes that the engine uses.
     pub fn approximate_bytes(&self) -> u64 {
         self.engine.approximate_bytes()
     }
@@ -234,7 +236,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Takes no lock and does not touch the disk.
+    /// Reports which batch and which flush are in progress. This takes no lock and does not touch
+    /// the disk.
     pub fn progress(&self) -> StorageProgress {
         let (pending_batch, pending_flush) = (self.batches.pending(), self.flushes.pending());
         StorageProgress { pending_batch, pending_flush }
@@ -274,7 +277,8 @@ impl Storage {
         ScanSnapshot::new(engine, cache, self.horizon.clone(), tau, deletions)
     }
 
-    /// Reads a pair of `Latest` that the row cache lacks, for a read at `tau`.
+    /// Reads the stored version of `key` from the `Latest` space after a miss in the row cache.
+    /// After enough misses, it also loads the surrounding rows into the cache.
     fn get_uncached(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
         if self.row_cache.missed(key) {
             self.row_cache.load(&self.snapshot_at(tau, None), key)?;
@@ -282,7 +286,8 @@ impl Storage {
         self.row_cache.read(self.engine.as_ref(), key)
     }
 
-    /// The value at `tau` of a key for which `Latest` has `stored`.
+    /// Returns the value of `key` that a read at `tau` sees. `stored` is the key's entry in
+    /// `Latest`, that is, its newest version.
     fn visible(
         &self,
         key: &[u8],
@@ -363,7 +368,8 @@ impl Storage {
             if transaction.tau_commit <= done {
                 continue;
             }
-            // Two journals may commit at the same timestamp, and such commits must share a batch.
+            // A full batch ends only where the commit timestamp changes. Two journals may commit at
+            // the same timestamp, and such commits must be in the same batch.
             let is_full = builder.size_bytes() >= BATCH_BYTES.get()
                 || builder.transactions() >= BATCH_TRANSACTIONS.get()
                 || fires(Site::DeliverySplit);
@@ -499,7 +505,8 @@ impl ReadStorage for Storage {
         Timestamp(self.staged_changed_at.load(Ordering::Acquire))
     }
 
-    /// For most keys, the timestamp of the newest version is enough to rule out a change.
+    /// Checks each key's newest version first. For most keys, its timestamp is enough to rule out a
+    /// change, and older versions need not be read.
     fn changed_keys(
         &self,
         keys: &[Bytes],

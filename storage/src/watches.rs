@@ -13,7 +13,8 @@ use protocol::transaction::DecidedTransaction;
 /// The most changed keys per watch. A watch that exceeds this fails.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
-/// All live watches. While there is none, the cost per transaction is one atomic load.
+/// All live watches, each of which tracks the changed keys of one range. While there is none, the
+/// cost per transaction is one atomic load.
 #[derive(Default)]
 pub struct Watches {
     any: AtomicBool,
@@ -23,12 +24,14 @@ pub struct Watches {
 struct Watch {
     start: Bytes,
     end: Bytes,
-    /// The last commit timestamp of each changed key; `None` after an overflow.
+    /// The last commit timestamp of each changed key. `None` once the watch has failed because too
+    /// many keys changed.
     changed: Mutex<Option<HashMap<Box<[u8]>, Timestamp>>>,
 }
 
 impl Watches {
-    /// The caller must hold the writer lock.
+    /// Starts a watch that records which keys in `start..end` change. The caller must hold the
+    /// writer lock.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
         let watch = Arc::new(Watch { start, end, changed: Mutex::new(Some(HashMap::new())) });
         self.live.lock().push(Arc::downgrade(&watch));
@@ -36,7 +39,8 @@ impl Watches {
         watch
     }
 
-    /// Must be called before the watermark covers the transaction.
+    /// Records the transaction's changed keys in all live watches. It must be called before the
+    /// watermark reaches the transaction's commit timestamp.
     pub fn note(&self, transaction: &DecidedTransaction) {
         if !self.any.load(Ordering::Acquire) {
             return;
@@ -48,7 +52,8 @@ impl Watches {
 }
 
 impl Watch {
-    /// Returns `false` once the watch has overflowed.
+    /// Records the watched keys that `transaction` changes. Returns `false` once the watch has
+    /// overflowed, that is, has recorded too many keys.
     fn note(&self, transaction: &DecidedTransaction) -> bool {
         let written = transaction.writes.iter().map(|write| &write.key);
         let added = transaction.row_deltas.iter().map(|row_delta| &row_delta.key);
@@ -69,8 +74,8 @@ impl ChangeWatch for Watch {
         let mut guard = self.changed.lock();
         let changed = guard.as_mut()?;
         let mut keys: Vec<Bytes> = changed.keys().map(|key| Bytes::copy_from_slice(key)).collect();
-        // A key that changed after `up_to` may have changed before too, so it is returned now and
-        // kept for the next call.
+        // Keep the keys whose latest change is after `up_to` for the next call. They are returned
+        // now as well, because they may also have changed before `up_to`.
         changed.retain(|_, tau| *tau > up_to);
         drop(guard);
         keys.sort_unstable();
@@ -104,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_reports_each_changed_key_until_it_is_taken() {
+    fn key_range_watch_reports_each_changed_key_until_the_change_is_consumed() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));

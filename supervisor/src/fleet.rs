@@ -18,7 +18,8 @@ use crate::service::{Factory, ProcessorStatus, Supervisor};
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A query processor is removed after the others would have sufficed for this long.
+/// The fleet removes a query processor once the remaining ones could have served all sessions for
+/// this long.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
 /// The query processors of a node; the gateway's [`Route`].
@@ -82,7 +83,7 @@ impl Fleet {
     fn shrink(&self) {
         let mut members = (**self.members.load()).clone();
         if let Some(leaving) = members.pop() {
-            // Stop routing to the member before draining it.
+            // Stop routing sessions to the leaving query processor before draining it.
             self.members.store(Arc::new(members));
             tokio::spawn(leaving.shut_down());
         }

@@ -36,7 +36,7 @@ enum Message {
 #[derive(Clone, Debug)]
 pub struct ProcessorStatus {
     pub view: ProcessorView,
-    /// False while it drains.
+    /// Whether the query processor takes new sessions. False while it is draining.
     pub is_serving: bool,
     pub sessions: usize,
     pub age: Duration,
@@ -55,7 +55,8 @@ struct Shared {
 /// Keeps one query processor in service and recycles it. Implements the gateway's [`Route`].
 pub struct Supervisor {
     shared: Arc<Mutex<Shared>>,
-    /// The serving query processor. Every new session reads it, so it is outside the lock.
+    /// The serving query processor. It is kept outside the mutex `shared`, because every new
+    /// session reads it.
     current: arc_swap::ArcSwap<Arc<dyn ManagedProcessor>>,
     requests: mpsc::Sender<Message>,
     task: Mutex<Option<AbortHandle>>,
@@ -98,7 +99,8 @@ impl Supervisor {
 
     /// Replaces the serving query processor now, regardless of its age.
     pub fn recycle(&self) {
-        // A full inbox already holds such a request.
+        // If the inbox is full, the request can be dropped, because the inbox then already holds
+        // such a request.
         let _ = self.requests.try_send(Message::Input(Input::Recycle));
     }
 

@@ -69,7 +69,7 @@ async fn start(config: SupervisorConfig) -> (Arc<Supervisor>, Arc<Mutex<Vec<Arc<
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_supervisor_recycles_hourly() {
+async fn supervisor_recycles_an_idle_query_processor_hourly() {
     let (supervisor, created) = start(SupervisorConfig::default()).await;
     tokio::time::sleep(Duration::from_secs(53 * 60)).await;
     assert_eq!(created.lock().len(), 1);

@@ -82,7 +82,7 @@ impl Machine {
         }
     }
 
-    /// The query processor that sessions go to.
+    /// The query processor that currently receives sessions.
     pub fn serving(&self) -> Option<ProcessorId> {
         self.serving.map(|serving| serving.id)
     }
@@ -179,7 +179,7 @@ impl Machine {
         }
     }
 
-    /// `max_age` ± jitter.
+    /// Picks a query processor's lifetime: `max_age`, plus or minus a random jitter.
     fn lifetime(&self, random: u64) -> Duration {
         let age = u64::try_from(self.config.max_age.as_nanos()).unwrap_or(u64::MAX / 4);
         let spread = age / 100 * u64::from(self.config.jitter_percent.min(100));

@@ -56,7 +56,7 @@ fn recycle_age_stays_within_jitter() {
 }
 
 #[test]
-fn stuck_drain_is_terminated_then_retired() {
+fn query_processor_stuck_in_drain_is_terminated_then_retired() {
     let config = SupervisorConfig::default();
     let mut machine = serving_machine();
     machine.step(secs(1), 0, Input::Recycle);

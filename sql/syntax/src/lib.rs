@@ -24,7 +24,7 @@ pub use sql_text::{keywords, quote_always, quote_identifier, quote_literal};
 #[derive(Debug, Clone, PartialEq)]
 pub struct ParsedStatement {
     pub statement: ast::Statement,
-    /// The bytes of the statement in the text, without its semicolon.
+    /// The statement's byte range in the source text, without its semicolon.
     pub text_range: std::ops::Range<usize>,
 }
 

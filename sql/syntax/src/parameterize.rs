@@ -126,7 +126,8 @@ impl Scan<'_> {
         }
     }
 
-    /// The end of a number with a fraction, an exponent, a radix or underscores.
+    /// Returns the offset at which the numeric literal at `from` ends. The literal may have a
+    /// fraction, an exponent, a radix prefix or underscores.
     fn end_of_number(&self, from: usize) -> usize {
         let mut end = self.end_of(from, |byte| is_word(byte) || byte == b'.');
         let has_exponent = matches!(self.byte(end - 1), b'e' | b'E');
@@ -162,7 +163,8 @@ impl Scan<'_> {
             let end = from + self.sql[from..].find('\'')?;
             value.push_str(&self.sql[from..end]);
             if self.byte(end + 1) != b'\'' {
-                // The meaning of a backslash depends on `standard_conforming_strings`.
+                // Give up on a string with a backslash, because its meaning depends on
+                // `standard_conforming_strings`.
                 return if value.contains('\\') {
                     None
                 } else {
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn parameterize_skips_text_that_needs_the_lexer() {
+    fn parameterize_skips_statements_that_need_the_full_lexer() {
         let texts = [
             "select 1 -- 2",
             "select /* 1 */ 2",

@@ -65,7 +65,7 @@ fn check(statements: impl Iterator<Item = String>) -> usize {
 }
 
 #[test]
-fn constructs_round_trip_through_the_deparser() {
+fn sql_syntax_samples_round_trip_through_the_deparser() {
     assert!(check(constructs().into_iter()) > 200);
 }
 

@@ -48,7 +48,7 @@ fn operators_bind_as_in_postgresql() {
 }
 
 #[test]
-fn errors_have_postgresql_texts_and_positions() {
+fn syntax_errors_have_postgresql_messages_and_positions() {
     for (sql, state, message, position) in [
         ("select from where", "42601", "syntax error at or near \"where\"", 13),
         ("selec 1", "42601", "syntax error at or near \"selec\"", 1),
@@ -114,7 +114,7 @@ fn deep_nesting_is_rejected_with_54001() {
 }
 
 #[test]
-fn long_flat_texts_parse_clone_and_drop_on_a_small_stack() {
+fn very_long_statements_parse_clone_and_drop_on_a_small_stack() {
     let texts = [
         format!("select 1 where a{}", " or a".repeat(100_000)),
         format!("select 1 where a{}", " and a = 1".repeat(100_000)),

@@ -22,17 +22,20 @@ fn hash(key: &[u8]) -> u64 {
 pub struct Newest {
     pub tau: Timestamp,
     pub value: Option<Bytes>,
-    /// Written in this batch.
+    /// Whether the current batch wrote this version.
     pub changed: bool,
 }
 
-/// Each key has a slot, addressed by its index. The slot is `None` if the key has no version.
+/// The newest version of each key that a batch touches. Each key has a numbered slot, which holds
+/// `None` if the key has no version.
 #[derive(Default)]
 pub struct NewestVersions<'a> {
-    /// The slots, in order of first use. For a large transaction, this is key order.
+    /// Each key with its newest version, in order of first use. For a large transaction, this is
+    /// key order.
     versions: Vec<(&'a [u8], Option<Newest>)>,
     slots: HashTable<usize>,
-    /// The slot after the one last requested. Checking it first avoids hashing for sorted keys.
+    /// The index in `versions` that follows the one last requested. A lookup checks this index
+    /// first, which avoids hashing when keys arrive in sorted order.
     next: usize,
 }
 

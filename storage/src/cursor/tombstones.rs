@@ -18,15 +18,18 @@ impl LeadingTombstones {
     /// Moves `start` past the rows that are known to be deleted.
     pub fn skip(snapshot: &ScanSnapshot, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
         let known = snapshot.cache().skip_deleted(start, snapshot.tau());
-        // Below the horizon, the cached range cannot be used: it does not account for tombstones
-        // that were already garbage collected, and their rows may still be visible at `tau`.
+        // Skip the cached range of deleted rows, unless the read is below the horizon. The cached
+        // range does not account for tombstones that were already garbage collected, and their rows
+        // may still be visible to such a read.
         if let Some(known) = known.filter(|_| !snapshot.is_below_horizon()) {
             *start = known.min(end.clone());
         }
         LeadingTombstones { start: start.clone(), count: 0, newest: Timestamp::ZERO }
     }
 
-    /// Takes the scan's next pair. Returns `false` when tracking should stop.
+    /// Counts the scan's next key-value pair if it is a tombstone, and periodically reports the
+    /// tombstones so far to the row cache. Returns `false` if tracking should stop, because the row
+    /// is live or the cache rejected the report.
     pub fn push(&mut self, snapshot: &ScanSnapshot, key: &[u8], stored: &[u8]) -> bool {
         let Ok((deleted_at, None)) = split_latest(stored) else { return false };
         self.count += 1;
@@ -40,7 +43,8 @@ impl LeadingTombstones {
 /// The tombstones that a descending scan has met since its last live row or its last skip.
 #[derive(Default)]
 pub struct TombstoneRun {
-    /// The exclusive upper bound of the run. Empty if the last row scanned was live.
+    /// The exclusive upper bound of the consecutive tombstones. Empty if the last row scanned was
+    /// live.
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
@@ -50,8 +54,8 @@ pub struct TombstoneRun {
 }
 
 impl TombstoneRun {
-    /// Takes the scan's next pair. Returns a lower key to skip to, if no live row lies between it
-    /// and `key`.
+    /// Tracks the next key-value pair of a descending scan. Returns a lower key that the scan can
+    /// skip to, if the row cache knows that no live row lies between that key and `key`.
     #[inline]
     pub fn push(&mut self, snapshot: &ScanSnapshot, key: &[u8], stored: &[u8]) -> Option<Bytes> {
         let Ok((deleted_at, None)) = split_latest(stored) else {
@@ -71,8 +75,9 @@ impl TombstoneRun {
         }
         self.is_outdated = self.is_outdated
             || !cache.note_deleted_run(key, &self.end, newest, snapshot.first_sequence());
-        // Below the horizon, a cached run cannot be used: it does not account for tombstones that
-        // were already garbage collected, and their rows may still be visible at `tau`.
+        // Skip a cached run of tombstones, unless the read is below the horizon. The cached run
+        // does not account for tombstones that were already garbage collected, and their rows may
+        // still be visible to such a read.
         let lower =
             cache.skip_deleted_run(key, snapshot.tau()).filter(|_| !snapshot.is_below_horizon());
         self.restart(lower.as_deref().unwrap_or(key));

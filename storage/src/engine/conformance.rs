@@ -66,7 +66,7 @@ fn range(
 }
 
 #[test]
-fn batch_spans_spaces_and_last_write_wins() {
+fn write_batch_keeps_key_spaces_apart_and_last_write_to_a_key_wins() {
     on_both(|engine| {
         let mut batch = WriteBatch::new();
         batch.put(Space::Latest, b"k", &[b"1", b"2"]);
@@ -87,7 +87,7 @@ fn batch_spans_spaces_and_last_write_wins() {
 }
 
 #[test]
-fn ranges_obey_their_bounds_in_both_directions() {
+fn engine_range_scans_obey_their_bounds_in_both_directions() {
     on_both(|engine| {
         for space in Space::ALL {
             for key in [b"".as_slice(), b"\0", b"a", b"a\0", b"ab", b"b", b"\xff", b"\xff\xff"] {
@@ -116,7 +116,7 @@ fn ranges_obey_their_bounds_in_both_directions() {
 }
 
 #[test]
-fn view_and_streams_ignore_later_writes() {
+fn engine_snapshots_and_open_scans_ignore_later_writes() {
     on_both(|engine| {
         for number in 0..500u32 {
             put(&*engine, Space::Latest, &number.to_be_bytes(), b"old");
@@ -169,7 +169,7 @@ fn persisted_writes_survive_reopening() {
 }
 
 #[test]
-fn ingestion_makes_earlier_batches_durable() {
+fn sstable_ingestion_makes_earlier_batches_durable() {
     let folder = tempfile::tempdir().expect("a folder");
     for round in 0..30_u8 {
         let (engine, mut batch) = (disk(&folder), WriteBatch::new());

@@ -48,9 +48,10 @@ const BLOCK_BYTES: u32 = 16 << 10;
 /// One in this many keys of a block is stored without prefix compression. A short interval makes
 /// scans and lookups within a block cheaper.
 const RESTART_INTERVAL: u8 = 4;
-/// Whether an SSTable's index and filter are partitioned, by level. Files are compressed from level
-/// 2 on, so one may hold gigabytes of rows. Until an index partition is written, each of its keys
-/// keeps its source block in memory.
+/// For each LSM level, whether an SSTable's index and filter are partitioned. They are from level 2
+/// on, because files are compressed there and one file may hold gigabytes of rows. While a file is
+/// being built, each index key keeps its source block in memory until its index partition is
+/// written.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
@@ -66,14 +67,15 @@ pub struct DiskOptions {
     pub cache_bytes: u64,
     /// The size at which a memtable is flushed.
     pub memtable_bytes: u64,
-    /// A batch with this many writes goes straight to a file.
+    /// A batch with at least this many writes bypasses the memtable, and is written directly as an
+    /// SSTable.
     pub ingest_writes: usize,
     /// Threads that flush and compact.
     pub worker_threads: usize,
-    /// Writes are rejected when less space is free. The reserve is for flushing and compacting
-    /// accepted writes.
+    /// The free disk space below which writes are rejected. This reserve is for flushing and
+    /// compacting the writes that were already accepted.
     pub reserve_bytes: u64,
-    /// Data files that are kept open.
+    /// The most data files that the engine keeps open.
     pub open_files: usize,
 }
 
@@ -83,7 +85,8 @@ impl Default for DiskOptions {
             cache_bytes: 256 << 20,
             memtable_bytes: 64 << 20,
             ingest_writes: 16 << 10,
-            // With two or more workers, fjall's first one busy-waits while the others compact.
+            // Use one worker thread. With two or more, fjall's first worker busy-waits while the
+            // others compact.
             worker_threads: 1,
             reserve_bytes: 128 << 20,
             open_files: 900,
@@ -100,21 +103,23 @@ pub struct DiskEngine {
     memtable_bytes: u64,
     ingest_writes: usize,
     reserve_bytes: u64,
-    /// Keeps maintenance from writing in the middle of a batch.
+    /// Held while a batch is written, so that maintenance work cannot write in the middle of the
+    /// batch.
     write_lock: Mutex<()>,
     /// Bytes written to fjall's journal since a memtable was last sealed. fjall trims its journal
     /// only when it seals a memtable.
     journal_bytes: AtomicU64,
-    /// A batch was ingested since the last call of `compact`.
+    /// Whether a batch has been ingested as an SSTable since the last call of `compact`.
     is_loading: AtomicBool,
-    /// A batch was ingested since compaction was last requested.
+    /// Whether a batch has been ingested as an SSTable since compaction was last requested.
     needs_compaction: AtomicBool,
     written_since_check: AtomicU64,
     full: AtomicBool,
     /// The journal files of fjall that are already preallocated.
     preallocated: Mutex<HashSet<PathBuf>>,
     memtables: Memtables,
-    /// Whether scans must look into the overflow areas. Set before the first long key is written.
+    /// Whether any key was too long for fjall, so that scans must also read the overflow areas that
+    /// hold such keys. Set before the first long key is written.
     has_long_keys: AtomicBool,
     corruption: Arc<CorruptionLatch>,
 }
@@ -129,8 +134,9 @@ impl DiskEngine {
                 .cache_size(options.cache_bytes)
                 .max_cached_files(Some(options.open_files))
                 .worker_threads(options.worker_threads)
-                // Buffering a batch in the process is safe: the Raft journals keep it until
-                // `persist`.
+                // Let fjall buffer writes in memory instead of flushing its own journal each time.
+                // This is safe, because the Raft journals keep each batch's transactions until
+                // `persist` has made them durable.
                 .manual_journal_persist(true)
                 .open()
                 .map_err(translate)?;
@@ -279,7 +285,8 @@ impl DiskEngine {
 struct Memtables(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl Memtables {
-    /// Retains the active memtable, and frees those that fjall no longer uses on another thread.
+    /// Keeps a reference to the active memtable. Memtables that fjall no longer uses are freed on a
+    /// separate thread.
     fn hold(&self, active: Arc<dyn Any + Send + Sync>) {
         let mut held = self.0.lock();
         if !held.last().is_some_and(|last| Arc::ptr_eq(last, &active)) {
@@ -310,7 +317,8 @@ fn translate(error: fjall::Error) -> EngineError {
         fjall::Error::Poisoned => EngineError::Fatal(
             "the engine rejects writes after an earlier write failure".to_owned(),
         ),
-        // A truncated file, or a damaged length in one.
+        // These I/O errors mean corruption: a file is truncated, or a length field in it is
+        // damaged.
         fjall::Error::Io(io) | fjall::Error::Storage(fjall::LsmError::Io(io))
             if matches!(io.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>
         {
@@ -403,13 +411,13 @@ impl KvEngine for DiskEngine {
 
     fn persist(&self) -> Result<(), EngineError> {
         guarded(|| {
-            // fjall syncs under the lock that writers need, so most of the data is synced first,
-            // without that lock.
+            // Sync most of the data first, without fjall's lock. fjall's own sync holds the lock
+            // that writers need, and then has little left to write.
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;
-            // fjall's only worker does not flush while it compacts. Memtables would pile up until
-            // writes stall.
+            // Flush the sealed memtables here if they are piling up. fjall's only worker does not
+            // flush while it compacts, and writes would eventually stall.
             let tree = &self.tree.tree;
             if tree.sealed_memtable_count() > usize::from(self.database.active_compactions() == 0) {
                 tree.flush(&tree.get_flush_lock(), 0).map_err(|error| translate(error.into()))?;
@@ -476,12 +484,13 @@ mod tests {
 
     use super::*;
 
-    /// Long enough for thousands of writes, which would overflow the queue of fjall's worker.
+    /// How long the test blocks flushes. This leaves time for thousands of writes, enough to
+    /// overflow the queue of fjall's worker thread.
     const BUSY: Duration = Duration::from_secs(1);
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn memtables_are_flushed_and_freed_after_a_busy_worker() {
+    fn memtables_are_flushed_and_freed_after_flushing_was_blocked() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };
@@ -510,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn detached_view_retains_no_later_memtables() {
+    fn detached_engine_snapshot_does_not_keep_later_memtables_in_memory() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };

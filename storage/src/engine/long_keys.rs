@@ -23,7 +23,8 @@ use super::{EngineError, Pair, PairStream, Pairs, Space};
 const ORDINARY_KEY_BYTES: usize = u16::MAX as usize - 1;
 const PREFIX_BYTES: usize = 60_000;
 const HASH_BYTES: usize = 32;
-/// Set in the first byte of every key of an overflow area.
+/// The bit that marks a key as part of an overflow area, which holds the keys that are too long for
+/// fjall. It is set in the key's first byte.
 pub(super) const OVERFLOW_FLAG: u8 = 0x80;
 
 const _: () = assert!(PREFIX_BYTES + HASH_BYTES <= ORDINARY_KEY_BYTES);
@@ -36,8 +37,8 @@ pub fn is_long(key: &[u8]) -> bool {
     key.len() > ORDINARY_KEY_BYTES
 }
 
-/// Whether some version of a row's key needs an overflow area. Nodes of cluster version 1 cannot
-/// apply such a write.
+/// Whether the `History` key for this row key is too long for fjall, and so would be stored in an
+/// overflow area. Nodes of cluster version 1 cannot apply such a write.
 pub fn needs_overflow(key: &[u8]) -> bool {
     key.len() > ORDINARY_KEY_BYTES / 4
         && is_long(&crate::layout::history_key(key, protocol::Timestamp::ZERO))
@@ -68,7 +69,8 @@ pub(super) fn split(stored: &[u8]) -> Result<Pair<'_>, EngineError> {
         .ok_or_else(|| EngineError::Corrupt("a truncated overflow record".to_owned()))
 }
 
-/// Bounds that fjall takes and that select the same ordinary keys.
+/// Shortens bounds that are too long for fjall. The result selects the same keys of ordinary length
+/// as the original bounds.
 pub(super) fn ordinary_bounds((mut start, mut end): Bounds<&[u8]>) -> Bounds<&[u8]> {
     if let Bound::Included(key) | Bound::Excluded(key) = start
         && is_long(key)
@@ -83,7 +85,8 @@ pub(super) fn ordinary_bounds((mut start, mut end): Bounds<&[u8]>) -> Bounds<&[u
     (start, end)
 }
 
-/// Bounds in the overflow area that select at least the long keys within the given bounds.
+/// Converts key bounds into bounds in the overflow area, where long keys are stored. The result
+/// covers every long key within the given bounds, and may cover more.
 pub(super) fn overflow_bounds(space: Space, (start, end): Bounds<&[u8]>) -> Bounds<Vec<u8>> {
     let start = match start {
         Bound::Included(key) | Bound::Excluded(key) => in_area(space, key, &[]),
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_match_a_map_after_reopening() {
+    fn disk_engine_reads_back_oversized_keys_after_reopening() {
         let mut keys = Vec::new();
         for length in [2, PREFIX_BYTES, ORDINARY_KEY_BYTES, ORDINARY_KEY_BYTES + 1, 140_000] {
             for (fill, last) in [(1, 0), (1, 1), (1, 2), (0xFF, 0xFF)] {

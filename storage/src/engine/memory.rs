@@ -14,13 +14,14 @@ use protocol::storage::Direction;
 
 use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
 
-/// Pairs that an iterator fetches under one lock.
+/// The number of key-value pairs that an iterator fetches each time it takes the lock.
 const FETCH: usize = 64;
 
 /// The estimated overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: u64 = 96;
 
-/// The values of one key that can still be seen, oldest first. Nearly always one.
+/// The values of one key that are still visible to some reader, oldest first, each with its batch
+/// number. There is nearly always just one.
 type Values = Vec<(u64, Option<Bytes>)>;
 
 #[derive(Default)]
@@ -28,7 +29,8 @@ struct Tables {
     spaces: [BTreeMap<Bytes, Values>; Space::ALL.len()],
     /// The number of the last batch.
     last_batch: u64,
-    /// Keys with more than one value, and the batch that added the last of them.
+    /// The keys that have more than one retained value, each with the number of the batch that
+    /// added its latest value.
     replaced: VecDeque<(u64, Space, Bytes)>,
     size_bytes: u64,
 }
@@ -65,7 +67,8 @@ impl Tables {
         &mut self.spaces[space as usize - 1]
     }
 
-    /// `newest_view` is the batch number of the newest open view.
+    /// Sets `key` to `value`, or removes it, as part of batch number `batch`. `newest_view` is the
+    /// batch number of the newest open view, which decides whether the previous value must be kept.
     fn set(
         &mut self,
         space: Space,
@@ -79,7 +82,7 @@ impl Tables {
         if let Some(values) = self.space_mut(space).get_mut(key) {
             let last = values.last_mut().expect("a key has at least one value");
             if last.0 == batch || newest_view.is_none_or(|view| view < last.0) {
-                // No open view can see the replaced value.
+                // No open view can see the previous value, so overwrite it in place.
                 freed = last.1.as_ref().map_or(0, |value| value.len() as u64);
                 *last = (batch, value);
                 if values.len() > 1 {

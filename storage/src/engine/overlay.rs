@@ -33,7 +33,8 @@ pub trait Base: Send + Sync {
     fn range(&self, start: Vec<u8>, end: Option<Vec<u8>>, direction: Direction) -> Pairs;
 }
 
-/// The name of the base that `local` depends on, if it belongs to a clone.
+/// If `local` is the engine of a clone, returns the name of the read-only base that the clone reads
+/// its unchanged rows from.
 pub fn base_name(local: &dyn KvEngine) -> Result<Option<String>, EngineError> {
     Ok(local.get(Space::Meta, BASE_KEY)?.map(|name| String::from_utf8_lossy(&name).into_owned()))
 }
@@ -90,8 +91,9 @@ impl KvEngine for OverlayEngine {
         if batch.writes().all(|write| write.value.is_some()) {
             return self.local.write(batch);
         }
-        // An unnecessary whiteout is harmless, so after one failure the base is not queried again
-        // for this batch.
+        // A removal needs a whiteout (a marker that hides a row of the base) only if the base has
+        // the key. An unnecessary whiteout is harmless, so once a lookup in the base has failed,
+        // the remaining removals of this batch get one without a lookup.
         let mut has_failed = false;
         let mut may_be_in_base =
             |key| has_failed || self.base.get(key).inspect_err(|_| has_failed = true) != Ok(None);

@@ -13,7 +13,7 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// When a range has this many `Step`s, every second one is dropped.
+/// The most `Step`s that a deleted range keeps. At this limit, every second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the
@@ -24,8 +24,9 @@ struct Step {
     since: Timestamp,
 }
 
-/// Ranges by their first keys; they do not overlap. Each has ascending steps, so that an older
-/// snapshot can use a part of it.
+/// Key ranges in which all rows are deleted, keyed by their first keys. They do not overlap. Each
+/// range is divided into ascending `Step`s with their own timestamps, so that an older snapshot can
+/// still skip a leading part of it.
 #[derive(Default)]
 pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
 
@@ -34,7 +35,8 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
 }
 
 impl DeletedRanges {
-    /// The key that a read at `tau` can skip to from `start`, if a range covers `start`.
+    /// If `start` lies in a range whose rows were all deleted by `tau`, returns the key at which a
+    /// read at `tau` can continue.
     pub fn skip(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
         let (_, steps) = self.0.range::<[u8], _>(up_to(start)).next_back()?;
         let step = steps.iter().rfind(|step| step.since <= tau)?;
@@ -98,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_skips_only_earlier_deletions() {
+    fn scan_skips_only_cached_ranges_deleted_at_or_before_its_snapshot() {
         let mut ranges = DeletedRanges::default();
         add(&mut ranges, 10, 20, 5);
         add(&mut ranges, 20, 30, 9);
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn write_truncates_a_merged_range() {
+    fn write_into_a_cached_deleted_range_truncates_the_range() {
         let mut ranges = DeletedRanges::default();
         add(&mut ranges, 20, 30, 1);
         add(&mut ranges, 10, 40, 1);
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn long_deleted_range_keeps_its_oldest_and_newest_steps() {
+    fn long_cached_deleted_range_stays_usable_by_oldest_and_newest_snapshots() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

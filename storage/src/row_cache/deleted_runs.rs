@@ -1,8 +1,10 @@
-//! Runs of tombstones that descending scans have passed, so that later ones can skip them.
+//! Runs of consecutive tombstones that descending scans have passed, recorded so that later scans
+//! can skip them.
 //!
-//! New rows usually arrive above the deleted ones, so a write splits its run and both parts stay
-//! known. It does so before its batch is written, as with spans. Garbage collection only removes
-//! tombstones, and so leaves a run valid.
+//! New rows usually arrive above the deleted ones, so a write into a run splits the run, and both
+//! parts stay recorded. The split happens before the write's batch reaches the engine, just as
+//! cached spans are invalidated first. Garbage collection only removes tombstones, and so leaves a
+//! run valid.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,20 +15,23 @@ use protocol::threshold::Threshold;
 
 use super::successor;
 
-/// When the cache holds this many runs, it drops them all. This also frees the runs whose
-/// tombstones were garbage collected long ago.
+/// The most runs of consecutive tombstones that the cache records. At this limit it forgets all
+/// runs, including those whose tombstones were garbage collected long ago.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
-/// The most adjacent runs that are kept separate; beyond this they are merged in pairs. Separate
-/// runs have their own timestamps, so an older snapshot can still skip some of them.
+/// The most adjacent runs of tombstones that are kept separate; beyond this they are merged in
+/// pairs. Separate runs have their own timestamps, so an older snapshot can still skip some of
+/// them.
 const ADJACENT_MAX: usize = 32;
 
-/// From `start` up to the run's end, a read at `since` or later finds no row.
+/// A run of consecutive tombstones. A read at `since` or later finds no row from `start` up to the
+/// run's end.
 struct Run {
     start: Bytes,
     since: Timestamp,
 }
 
-/// Runs by their exclusive ends; they do not overlap.
+/// The known runs of consecutive tombstones, keyed by their exclusive end keys. Runs do not
+/// overlap.
 #[derive(Default)]
 pub struct DeletedRuns(BTreeMap<Bytes, Run>);
 
@@ -115,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn skip_stops_at_later_deletions_and_written_keys() {
+    fn descending_tombstone_skip_stops_at_newer_deletions_and_written_keys() {
         let mut runs = DeletedRuns::default();
         runs.add(&[20], &[30], Timestamp(5));
         runs.add(&[10], &[25], Timestamp(9));
@@ -131,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn adjacent_runs_are_merged() {
+    fn row_cache_merges_adjacent_tombstone_runs() {
         let mut runs = DeletedRuns::default();
         (1..200).rev().for_each(|at| runs.add(&[at], &[at + 1], Timestamp(200 - u64::from(at))));
         assert!(runs.0.len() <= ADJACENT_MAX);

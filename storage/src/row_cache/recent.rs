@@ -1,13 +1,13 @@
-//! Caches single pairs of `Latest` that were read lately, for rows that change too often to be in a
-//! span.
+//! Caches individual, recently read pairs of `Latest`, for rows that change too often to be cached
+//! in a span.
 //!
-//! A transaction reads a row, its commit reads it again to supersede it, and a hot row is read by
-//! the next transaction too. Each key has one slot. A slot is emptied before its key is written,
-//! and gets the new version afterwards. A reader fills a slot only if no batch has begun since
-//! before its read.
+//! A transaction reads a row, its commit reads the row again to supersede it, and the next
+//! transaction reads a hot row too. Each key maps to one slot. A slot is emptied before its key is
+//! written, and gets the new version afterwards. A reader fills a slot only if no batch has been in
+//! progress since just before its read.
 //!
-//! A cached tombstone may have been collected in the engine. No read at or above the horizon can
-//! tell the difference.
+//! A cached tombstone may already have been garbage collected in the engine. No read at or above
+//! the horizon can tell the difference.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::engine::{Space, WriteBatch};
 
-/// Larger pairs are not cached.
+/// The maximum size of a cached key and value together. Larger pairs are not cached.
 const PAIR_BYTES_MAX: usize = 1 << 10;
 /// There is one slot for every this many bytes of row cache capacity, so full slots add at most a
 /// sixteenth to the cache's memory.
@@ -32,7 +32,8 @@ pub struct RecentPairs {
     slots: Box<[Slot]>,
 }
 
-/// The keys of a batch that were cached, and their new versions.
+/// The keys that a batch removed from the cache, with the new versions to cache once the batch is
+/// written.
 #[derive(Default)]
 pub struct Replacements<'a>(Vec<(&'a [u8], Option<&'a [u8]>)>);
 
@@ -79,7 +80,8 @@ impl RecentPairs {
         Replacements(cached)
     }
 
-    /// Caches the new versions after the batch is written. A batch writes each key once.
+    /// Caches the new versions of the keys that `invalidate` removed from the cache. Call it after
+    /// the batch is written. A batch writes each key only once.
     pub fn replace(&self, replacements: Replacements<'_>) {
         for (key, stored) in replacements.0 {
             self.insert(key, stored, || true);

@@ -10,13 +10,13 @@ use std::cmp::Ordering;
 #[derive(Default)]
 pub struct Rows {
     bytes: Vec<u8>,
-    /// The offsets of each key and its value.
+    /// For each pair, the offsets in `bytes` at which its key and its value begin.
     places: Vec<(u32, u32)>,
     scale: Scale,
 }
 
-/// The interpolation scale: the length of the keys' common prefix, and the next eight bytes of the
-/// first and last keys.
+/// The data from which a key's position is interpolated: the length of the keys' common prefix, and
+/// the eight bytes after that prefix in the first and in the last key.
 #[derive(Default)]
 struct Scale {
     shared: usize,
@@ -24,7 +24,8 @@ struct Scale {
     last: u64,
 }
 
-/// The eight bytes after the common prefix, as a number that sorts like the key.
+/// Returns the eight bytes of `key` that follow its first `shared` bytes, as a number that sorts
+/// like the key.
 fn head(key: &[u8], shared: usize) -> u64 {
     let mut head = [0; 8];
     let rest = key.get(shared..).unwrap_or_default();
@@ -94,7 +95,8 @@ impl Rows {
                 Ordering::Less => low = look + 1,
                 Ordering::Greater => high = look,
             }
-            // Gallop away from the guess, and switch to bisection once that takes smaller steps.
+            // Move away from the initial guess in exponentially growing steps. Switch to bisection
+            // once its step is the smaller one.
             let middle = low.midpoint(high);
             look = if low > look {
                 middle.min(low + step)
@@ -110,7 +112,7 @@ impl Rows {
         self.bytes.capacity() + self.places.capacity() * size_of::<(u32, u32)>()
     }
 
-    /// Bytes of keys and values.
+    /// The total size of the stored keys and values, in bytes.
     pub fn filled_bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn search_is_correct_for_any_key_distribution() {
+    fn row_cache_key_search_is_correct_for_any_key_distribution() {
         check(Vec::new());
         check(vec![b"one".to_vec()]);
         let numbered = |of: &dyn Fn(u64) -> u64| {
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn interpolation_is_exact_for_uniform_keys() {
+    fn row_cache_interpolation_search_guesses_exactly_for_uniform_keys() {
         let keys: Vec<Vec<u8>> = (0..2_048_u32).map(|n| n.to_be_bytes().to_vec()).collect();
         let rows = rows(&keys);
         assert!(keys.iter().enumerate().all(|(index, key)| rows.guess(key) == index));

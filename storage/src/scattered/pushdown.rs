@@ -16,7 +16,8 @@ use types::compare::compare_as;
 /// and the request ends in bounded time.
 const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
-/// Keeps the rows of one storage shard that may pass all tests.
+/// The filter that a replica applies to a remote scan. It keeps a row if the row is in the
+/// requested storage shard and is not known to fail any of the pushed-down column tests.
 pub struct ReplicaFilter {
     share: StorageShard,
     tests: Vec<(ColumnTest, Vec<Datum>)>,

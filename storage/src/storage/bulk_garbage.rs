@@ -36,8 +36,9 @@ impl BulkGarbage {
         batch.put(Space::Meta, BULK_GARBAGE_KEY, &[&bytes, &due_at]);
     }
 
-    /// Counts the `superseded_bytes` that `batch` moves to `History`, if they amount to a bulk
-    /// change, and adds the new count to `batch`. `tau` is the batch's last commit timestamp.
+    /// Adds `superseded_bytes`, the bytes that `batch` moves to `History`, to the garbage count if
+    /// they are enough to be a bulk change. The new count is stored as part of `batch`. `tau` is
+    /// the batch's last commit timestamp.
     pub(super) fn note_batch(
         &mut self,
         superseded_bytes: u64,
@@ -55,8 +56,9 @@ impl BulkGarbage {
         self.store(batch);
     }
 
-    /// The bytes of bulk garbage, if all of it is collectable at `horizon` and there is more than
-    /// when the engine last declined a full compaction.
+    /// Returns the bytes of bulk garbage if a full compaction is due. It is due when all of that
+    /// garbage is collectable at `horizon`, and the amount has grown since the engine last declined
+    /// a full compaction.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

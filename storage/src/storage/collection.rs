@@ -28,7 +28,8 @@ impl Storage {
         Ok(removed)
     }
 
-    /// `None` if nothing is due.
+    /// Runs one step of garbage collection, and returns the number of items removed. Returns `None`
+    /// if there is nothing to collect yet.
     fn collect_step(&self) -> Result<Option<u64>, EngineError> {
         let mut writer = self.writer.lock();
         let watermark = writer.applied.watermark;
@@ -43,7 +44,8 @@ impl Storage {
             let mut batch = WriteBatch::new();
             let (next, bytes) = deletion.purge_step(engine, &from, &mut batch)?;
             let removed = batch.len() as u64;
-            // Dropped files are deleted only by the next compaction, even if no pair was left.
+            // Count at least one byte of garbage even if this step found no rows, because the files
+            // that the purge dropped are deleted only by the next compaction.
             writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {
@@ -65,8 +67,8 @@ impl Storage {
         Ok(Some(step))
     }
 
-    /// Starts to purge the range by dropping its files. That takes effect durably at once, so the
-    /// range tombstone and the horizon are made durable first.
+    /// Starts to purge a deleted range by dropping the SSTables that lie within it. Dropping files
+    /// is durable at once, so the range tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
         self.engine.persist()?;
         deletion.drop_files(self.engine.as_ref())?;

@@ -61,7 +61,7 @@ fn read_sees_the_version_at_its_timestamp() {
 
 #[test]
 fn changed_keys_reports_reverted_changes() {
-    // One value for each timestamp from 1 on.
+    // `values[i]` is written to key `a` at timestamp `i + 1`.
     let (x, y) = (Some(&b"x"[..]), Some(&b"y"[..]));
     let values = [None, x, x, y, x, None, None, x, y, y];
     on_both(|engine| {
@@ -98,7 +98,7 @@ fn watermark_is_readable_after_idle_gc_and_restart() {
 }
 
 #[test]
-fn delivery_keeps_every_version_of_a_key() {
+fn applying_several_commits_at_once_keeps_every_version_of_a_key() {
     on_both(|engine| {
         let storage = open(engine);
         let all = (1..=5)
@@ -153,7 +153,7 @@ fn deltas_apply_in_order_and_keep_each_version() {
     on_both(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"k", Some(&row(100)))]);
-        // Two journals commit at the same timestamp, and no read falls between them.
+        // Two journals each commit a delta at timestamp 12. No read can see one without the other.
         let other = DecidedTransaction { id: id_of(999), ..delta_transaction(12, b"k", 20) };
         let all = vec![
             delta_transaction(11, b"k", 1),
@@ -485,7 +485,8 @@ fn invalid_records_are_reported_as_corruption() {
     assert!(matches!(opened.err(), Some(EngineError::Corrupt(_))));
 }
 
-/// Records the last durable position and the number of reports.
+/// Records the events of the maintenance thread: the last position that it reported as durable, and
+/// the number of its reports.
 #[derive(Clone, Default)]
 struct RecordedEvents(Arc<AtomicU64>, Arc<AtomicU64>);
 
@@ -500,7 +501,7 @@ impl MaintenanceEvents for RecordedEvents {
 }
 
 #[test]
-fn maintenance_reports_positions_only_when_dirty_or_stopping() {
+fn storage_reports_durable_journal_positions_only_after_writes_or_at_shutdown() {
     on_both(|engine| {
         let options =
             StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };

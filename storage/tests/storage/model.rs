@@ -24,9 +24,9 @@ const RETENTION: u64 = 2_000;
 /// An injected bug, which the comparison with the model must detect.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Broken {
-    /// The collector removes a version that reads still need.
+    /// Garbage collection removes a version that reads still need.
     Collector,
-    /// A scan loses a row where a page ends.
+    /// A scan loses a row at the boundary between two batches of its results.
     Pages,
 }
 
@@ -36,13 +36,14 @@ struct World {
     broken: Option<Broken>,
     storage: Arc<Storage>,
     model: Model,
-    /// The transaction at index `n` has position `n + 1`.
+    /// All committed transactions. The transaction at index `n` has journal position `n + 1`.
     journal: Vec<DecidedTransaction>,
     tau: u64,
     pins: Vec<(u64, SnapshotPin)>,
     /// Storage may reject reads below this timestamp as too old.
     may_refuse_below: u64,
-    /// Until this timestamp, nothing is written to the range of the last range tombstone.
+    /// Until this timestamp, the test writes no keys in the range that the latest range tombstone
+    /// deleted.
     unwritten_until: u64,
 }
 
@@ -262,7 +263,7 @@ fn run(engine: Arc<dyn KvEngine>, operations: usize) {
 }
 
 #[test]
-fn model_detects_injected_bugs() {
+fn storage_model_test_detects_injected_bugs() {
     for broken in [Broken::Collector, Broken::Pages] {
         let mut random = StdRng::seed_from_u64(seed());
         let mut world = World::new(Arc::new(MemoryEngine::new()));
@@ -292,7 +293,8 @@ fn disk_engine_matches_the_model_at_every_timestamp() {
     run_on_disk(DiskOptions::default(), OPERATIONS);
 }
 
-/// Every ingestion syncs several files, so this run is shorter.
+/// This test uses a tenth of the usual operations, because every SSTable ingestion syncs several
+/// files.
 #[test]
 fn ingested_batches_equal_the_model_at_every_timestamp() {
     run_on_disk(DiskOptions { ingest_writes: 70, ..Default::default() }, OPERATIONS / 10);
@@ -410,10 +412,10 @@ fn range_deletion_reclaims_disk_space() {
     assert_eq!(count(30 + RETENTION), 1_000);
 }
 
-/// Rows are pushed, also late and out of order, and popped from the front, while old and new
-/// snapshots scan.
+/// Uses an index as a queue: rows are appended, sometimes late and out of order, and deleted from
+/// the front. Meanwhile scans run at old and new snapshots.
 #[test]
-fn ascending_scan_skips_queue_tombstones() {
+fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
     let mut world = World::new(Arc::new(MemoryEngine::new()));
@@ -457,10 +459,10 @@ fn ascending_scan_skips_queue_tombstones() {
     assert!(visited.expect("scans").looked_at <= 1);
 }
 
-/// Rows are pushed on top, also late and lower down, and popped from the top, while old and new
-/// snapshots scan.
+/// Uses an index as a stack: rows are inserted at the top, or sometimes late and lower down, and
+/// deleted from the top. Meanwhile scans run at old and new snapshots.
 #[test]
-fn descending_scan_skips_stack_tombstones() {
+fn descending_scan_skips_tombstones_of_a_table_used_as_a_stack() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
     let mut world = World::new(Arc::new(MemoryEngine::new()));

@@ -20,11 +20,13 @@ use storage::copy::copy_in;
 use storage::scattered::{LATE, ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use storage::{MemoryEngine, Storage, StorageOptions};
 
-/// Each slot is in two of these storage shards.
+/// The storage shards of the test's replicas: two halves and four quarters. Every hash slot is
+/// therefore in exactly two shards.
 const SHARES: [&str; 6] = ["1/2", "2/2", "1/4", "2/4", "3/4", "4/4"];
 const COMMITS: u64 = 10;
 
-/// For each read, shuffles the replicas and makes a random one fail.
+/// Test replicas that are offered in a new random order for each read, and of which a random one
+/// fails.
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
@@ -163,8 +165,8 @@ fn unavailable_storage_shard_fails_the_read() {
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
-/// Replica 0 has all rows and times out the given number of times. The two sharded replicas are
-/// down.
+/// Test replicas of which only replica 0, which has all rows, ever answers. It first times out as
+/// often as the counter says. The two replicas that each store half the rows are down.
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {

@@ -48,7 +48,8 @@ pub struct Options {
 struct Figure {
     name: &'static str,
     value: String,
-    /// The run fails unless the figure is within this limit.
+    /// The acceptable range of the figure, as text. The benchmark fails if the figure is outside
+    /// it.
     limit: &'static str,
     is_within_limit: bool,
 }
@@ -232,7 +233,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let program = options.quorate.clone().map_or_else(workspace::release_program, Ok)?;
     let folder = tempfile::tempdir_in(options.folder.clone().unwrap_or_else(std::env::temp_dir))
         .map_err(failed)?;
-    // PostgreSQL may run as another user.
+    // Make the folder accessible to everyone, because PostgreSQL may run as another OS user.
     std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755))
         .map_err(failed)?;
     let (program, binaries) =

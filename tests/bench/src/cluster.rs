@@ -29,7 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::peers;
 
-/// Every error ends the run and is printed.
+/// The result type of the cluster benchmarks. Any error ends the benchmark and is printed.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[derive(Subcommand)]
@@ -78,7 +78,8 @@ pub fn run(measurement: &Measurement) -> std::result::Result<(), String> {
 
 /// Runs a measurement and formats its report.
 fn measure(as_json: bool, measurement: impl Future<Output = Result<Report>>) -> Result<String> {
-    // With a single thread, no measured latency includes a handoff between threads.
+    // Use a single-threaded runtime, so that no measured latency includes a handoff between
+    // threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let report = runtime.block_on(async {
         tokio::select! {

@@ -22,7 +22,8 @@ pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, Stri
     folder.map_err(|error| format!("temporary folder: {error}"))
 }
 
-/// The latencies of small writes with fdatasync, which bound every durable commit from below.
+/// Measures the latencies of small writes followed by fdatasync. They are a lower bound for the
+/// latency of any durable commit.
 pub fn fsync_millis(folder: &Path) -> io::Result<Vec<f64>> {
     let mut file = tempfile::tempfile_in(folder)?;
     // The space is preallocated, as in a WAL segment, so no metadata has to be synced.

@@ -27,8 +27,8 @@ use crate::disk::{median_fsync_millis, temporary_folder};
 use crate::replicas::await_answer;
 use crate::servers::Binaries;
 
-/// The pause before each run and kill, in which the previous system finishes its background work
-/// and a restarted node catches up.
+/// The pause before each benchmark run and before each kill of a node. It lets the previously
+/// measured database finish its background work, and lets a restarted node catch up.
 const REST: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
@@ -149,7 +149,8 @@ fn fail_over(
     expect_rows(system, figures)
 }
 
-/// An INSERT with new random keys, because a failed attempt may have committed.
+/// Builds the INSERT that tests whether writes work again after a kill. Each call uses new random
+/// keys, because an earlier attempt may have committed although it reported a failure.
 fn probe() -> String {
     let row = |_| format!("({})", rand::random_range(0..i64::MAX));
     format!("insert into probes values {}", (0..PROBE_ROWS).map(row).collect::<Vec<_>>().join(","))

@@ -13,7 +13,7 @@ use crate::servers::{Binaries, PostgresServer, QuorateServer};
 /// How long the replicas may take to join.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts two standbys. Each later commit waits for one of them.
+/// Starts two synchronous PostgreSQL standbys. Each later commit waits for one of them.
 pub fn of_postgres(
     primary: &PostgresServer,
     binaries: &Binaries,
@@ -42,7 +42,8 @@ pub fn of_postgres(
     Ok(standbys)
 }
 
-/// Joins two nodes. Each later commit waits for two of the three.
+/// Starts two more nodes that join `founder`. Each later commit then waits for two of the three
+/// nodes.
 pub fn of_quorate(
     founder: &QuorateServer,
     program: &Path,

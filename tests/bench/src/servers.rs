@@ -48,7 +48,8 @@ impl Binaries {
         Command::new(self.folder.join(name))
     }
 
-    /// A command that works on a server's files, and so runs as their owner.
+    /// Builds a command for a program that works on a server's files. The command runs as the OS
+    /// user that owns those files.
     pub fn server_command(&self, name: &str) -> Command {
         let mut command = self.command(name);
         if let Some((user, group)) = self.server_user {
@@ -58,7 +59,8 @@ impl Binaries {
     }
 }
 
-/// Debian's folders, newest version first.
+/// The `bin` folders of the PostgreSQL versions that are installed in Debian's layout, newest
+/// first.
 fn installed_versions() -> Vec<PathBuf> {
     let entries = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut versions: Vec<(u32, PathBuf)> = entries

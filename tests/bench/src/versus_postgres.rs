@@ -101,8 +101,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     for round in 0..options.rounds {
         for comparison in &mut comparisons {
             let (workload, seconds) = (comparison.workload, options.seconds);
-            // The second system finds the disk busy with the first one's background writes, so the
-            // order alternates.
+            // Alternate the order of the two databases between rounds, because the one measured
+            // second finds the disk busy with the first one's background writes.
             let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
             for index in order {
                 let target = targets[index];
@@ -165,7 +165,8 @@ fn measure(
     Ok(measured)
 }
 
-/// Each transaction adds its delta to an account and to the history, so the two sums must agree.
+/// Checks that the sum of pgbench's account balances equals the sum of the deltas in its history
+/// table. Each transaction adds the same amount to both.
 fn expect_balance(binaries: &Binaries, target: &Target) -> Result<(), String> {
     let answer = target.query(
         binaries,

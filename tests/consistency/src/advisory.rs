@@ -1,8 +1,9 @@
-//! Advisory locks protect a read followed by an insert.
+//! The advisory lock workload: advisory locks protect a read followed by an insert.
 //!
-//! The holder of a lock reads the highest ticket of that lock and inserts the next one. No
-//! constraint and no write conflict prevents a duplicate: only mutual exclusion does, together with
-//! a snapshot that has the previous holder's commit.
+//! Each lock has a sequence of numbered rows, called tickets. The holder of a lock reads that
+//! lock's highest ticket and inserts the next one. No constraint and no write conflict prevents a
+//! duplicate ticket. Only mutual exclusion does, together with a snapshot that includes the
+//! previous holder's commit.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,8 @@ use tokio_postgres::Client;
 use crate::session::{Outcome, Session, number};
 
 const LOCKS: u64 = 2;
-/// Each form must commit at least once per this many fault-free seconds.
+/// Each way of taking the lock (see `Form`) must commit at least once in this many fault-free
+/// seconds.
 const SECONDS_PER_COMMIT: u64 = 10;
 
 pub const SCHEMA: &str = "drop table if exists tickets;
@@ -44,10 +46,11 @@ enum Form {
 const FORMS: [Form; 4] =
     [Form::FirstStatement, Form::AfterRead, Form::InFunction, Form::SessionLock];
 
-/// The workload and its history.
+/// The advisory lock workload, with the outcomes that it has recorded.
 #[derive(Default)]
 pub struct Advisory {
-    /// Indexed by the id of the row that the attempt tried to insert.
+    /// The form and outcome of each transaction, indexed by the id of the row that it tried to
+    /// insert.
     attempts: RefCell<Vec<(Form, Outcome)>>,
     /// The id, lock and ticket of each row after the run.
     stored: RefCell<Vec<[u64; 3]>>,
@@ -147,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_finds_duplicate_lost_and_aborted_tickets() {
+    fn advisory_lock_checker_finds_duplicate_lost_and_aborted_inserts() {
         let outcomes = [Outcome::Committed, Outcome::Unknown, Outcome::Failed(None)];
         let attempts = outcomes.map(|outcome| (Form::InFunction, outcome));
         assert!(violations(&attempts, &[[0, 0, 1], [1, 0, 2]]).is_empty());

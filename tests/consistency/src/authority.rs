@@ -26,7 +26,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Stores its files below `folder`.
+    /// Creates a certificate authority and the first node's certificate, in a directory below
+    /// `folder`.
     pub fn create(folder: &Path) -> Authority {
         let next_number = AtomicU64::new(FOUNDER + 1);
         let authority = Authority { folder: folder.join("certificates"), next_number };
@@ -56,7 +57,7 @@ impl Authority {
         self.run(&["rotate"]);
     }
 
-    /// Replaces a node's certificate by one that expires at `at`.
+    /// Replaces the certificate of node `number` with one that expires at `at`.
     pub fn expire(&self, number: u64, at: SystemTime) {
         self.sign(number, at).expect("the program's keys can sign");
     }

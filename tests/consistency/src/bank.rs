@@ -69,7 +69,8 @@ impl Bank {
         };
         let (outcome, _) = session.transact(Isolation::Snapshot.begin(), body).await;
         let reported = match outcome {
-            // The ledger stores no timestamps, so all commits use 0.
+            // The bank's ledger table stores no commit timestamps, so every commit is reported with
+            // timestamp 0.
             Outcome::Committed => Reported::Committed { tau_commit: 0 },
             Outcome::Failed(_) => Reported::Refused,
             Outcome::Unknown => Reported::Unknown,
@@ -77,7 +78,8 @@ impl Bank {
         self.outcomes.borrow_mut().insert(id, reported);
     }
 
-    /// Checks the balances of one snapshot, read by one statement or, with `halves`, by two.
+    /// Reads all balances in one snapshot and checks them. If `halves` is set, two statements each
+    /// read half of the accounts; otherwise one statement reads them all.
     async fn read_balances(&self, session: &mut Session, halves: bool) {
         let body = async |client: &Client| {
             if !halves {

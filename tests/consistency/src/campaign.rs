@@ -32,7 +32,7 @@ pub struct Campaign {
     pub nemeses: Vec<Nemesis>,
     /// If set, the nemeses run as failure scenarios (`--bad-days`) on this kind of network.
     pub bad_days: Option<Wiring>,
-    /// The workloads of one group run concurrently.
+    /// Groups of workloads. The workloads within one group run concurrently.
     pub groups: Vec<Vec<Workload>>,
     pub concurrency: Concurrency,
     pub time: Duration,
@@ -44,7 +44,7 @@ pub struct Campaign {
     pub seed: u64,
     /// The directory for the report, histories and logs.
     pub folder: PathBuf,
-    /// Keeps the histories of valid runs as well.
+    /// Whether to keep the transaction histories of valid runs too, not only those of invalid runs.
     pub histories: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct Entry {
     pub section: String,
 }
 
-/// The finished runs of all layouts.
+/// The results of the test runs that have finished so far, on all cluster layouts.
 struct Results {
     begun: Instant,
     entries: Vec<Entry>,
@@ -73,7 +73,7 @@ pub fn layout_name(layout: Option<Layout>) -> String {
 }
 
 impl Campaign {
-    /// Whether all runs were valid.
+    /// Runs the campaign on all layouts. Returns whether every test run was valid.
     pub fn run(&self) -> bool {
         let layouts: Vec<Option<Layout>> = match self.nodes.is_empty() {
             true => self.layouts.iter().copied().map(Some).collect(),

@@ -32,7 +32,8 @@ const TORN_LIMIT: Duration = Duration::from_secs(2);
 /// How long a node may keep running while fsync fails. Under write load it calls fsync well within
 /// this time, and must then exit.
 const FAILED_LIMIT: Duration = Duration::from_secs(20);
-/// The file size limit is at most this far beyond the end of an existing file.
+/// To cause a torn write, the node's file size limit is set at most this many bytes beyond the end
+/// of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
 /// The size of the file system for the full-disk fault. The fault leaves one of the `SPACE_LEFT`
 /// amounts free: less than the node's disk reserve, or nothing.
@@ -49,12 +50,14 @@ pub(crate) struct LocalNode {
     pub(crate) spec: NodeSpec,
     /// The node's index in [`Network::places`] and [`Links`].
     pub(crate) place: usize,
-    /// Declared after `server`, so it is unmounted after the process has stopped.
+    /// The node's own small file system, if it has one. It is declared after `server`, so that it
+    /// is unmounted after the process has stopped.
     pub(crate) disk: Option<Disk>,
 }
 
 impl LocalNode {
-    /// `None` for a node that serves no SQL.
+    /// The address and TLS settings for SQL clients of this node. `None` for a node that serves no
+    /// SQL.
     pub(crate) fn sql_target(&self) -> Option<SqlTarget> {
         let tls = self.server.is_secure().then(|| Tls::trusting(&self.server));
         self.spec.serves_sql().then(|| SqlTarget { address: self.server.sql_address(), tls })
@@ -65,9 +68,10 @@ impl LocalNode {
 pub struct Cluster {
     pub(crate) nodes: Vec<LocalNode>,
     foreign: Vec<SocketAddr>,
-    /// Present if there are several local nodes.
+    /// The proxied network between the nodes. `None` unless this process started several nodes.
     pub(crate) network: Option<Network>,
-    /// Present in failure scenarios; otherwise the nodes run with `--insecure`.
+    /// The certificate authority of the nodes. Only failure scenarios have one; in other tests the
+    /// nodes run with `--insecure`.
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     home_regions: Vec<String>,
@@ -85,12 +89,12 @@ impl Cluster {
         Cluster::form(layout.specs(), nemesis, None)
     }
 
-    /// Two nodes. Only the first votes, so it always leads.
+    /// Starts a cluster of two nodes. Only the first node votes, so it is always the leader.
     pub(crate) fn of_voter_and_learner(nemesis: Nemesis) -> Cluster {
         Cluster::form(&Layout::Three.specs()[..2], nemesis, None)
     }
 
-    /// Starts a cluster with TLS, whose faults run as [`crate::scenarios`].
+    /// Starts a cluster with TLS for the failure scenarios in [`crate::scenarios`].
     pub fn for_scenarios(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
         Cluster::form(layout.specs(), nemesis, Some(wiring))
     }
@@ -172,7 +176,8 @@ impl Cluster {
         LocalNode { server: Box::new(Server::start(options)), faults, spec, place, disk }
     }
 
-    /// An existing cluster, which must trust the role `admin`.
+    /// Describes an existing cluster that this process did not start. The cluster must let the role
+    /// `admin` connect without a password.
     pub fn foreign(addresses: &[SocketAddr]) -> Cluster {
         Cluster {
             nodes: Vec::new(),
@@ -303,7 +308,7 @@ impl Cluster {
         }
     }
 
-    /// Fills a random node's disk with a foreign file for a while.
+    /// Temporarily fills a random node's disk with an unrelated file.
     pub fn full_disk(&mut self, random: &mut StdRng) {
         let left = SPACE_LEFT[random.random_range(0..SPACE_LEFT.len())];
         let length = Duration::from_millis(random.random_range(500..4_000));

@@ -31,8 +31,9 @@ impl Concurrency {
 }
 
 impl Mode {
-    /// The `options` startup parameter. Workloads lock rows in any order, so deadlocks are frequent
-    /// and must end quickly.
+    /// The `options` startup parameter that selects this mode. Locking mode also gets a short
+    /// `deadlock_timeout`: workloads lock rows in any order, so deadlocks are frequent and must end
+    /// quickly.
     pub(crate) fn startup_options(self) -> Option<&'static str> {
         match self {
             Mode::Optimistic => None,

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_written_in_real_time_order() {
+    fn edn_history_lists_events_in_real_time_order() {
         let mut recorder = Recorder::default();
         let steps = vec![Operation::Append { key: 1, value: 5 }];
         let one = recorder.invoke(0, steps.clone());

@@ -33,7 +33,7 @@ const SHARE_OF_MOST: f64 = 0.25;
 /// One sample of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gauge {
-    /// From the start of the run.
+    /// When the sample was taken, measured from the start of the test run.
     pub at: Duration,
     /// The node's index.
     pub node: usize,
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn steady_growth_is_a_finding_but_a_plateau_is_not() {
+    fn resource_leak_check_reports_steady_growth_but_not_a_plateau() {
         let time = Duration::from_secs(90);
         assert_eq!(findings(&used(|second| (second * 40).min(900)), time), Vec::<String>::new());
         let leaking = findings(&used(|second| 100 + second * 20), time);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn sample_reads_a_running_process_only() {
+    fn resource_use_is_sampled_only_for_a_running_process() {
         let own = sample(Duration::ZERO, 0, std::process::id(), 5).expect("this process runs");
         assert!(own.memory > 1 << 20 && own.handles > 2 && own.threads > 0 && own.disk == 5);
         assert_eq!(sample(Duration::ZERO, 0, u32::MAX, 0), None);

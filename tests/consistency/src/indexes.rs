@@ -14,7 +14,8 @@ use crate::session::{Failure, Outcome, Row, Session, number, rows};
 const ROWS: u64 = 120;
 const VALUES: u64 = 16;
 const PAGE: usize = 7;
-/// An upper bound on the pages of the table.
+/// An upper bound on the number of `LIMIT PAGE` queries that keyset pagination needs to read the
+/// whole table.
 const MOST_PAGES: u64 = ROWS / PAGE as u64 + 2;
 
 pub const SCHEMA: &str = "drop table if exists items;
@@ -178,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_reports_each_kind_of_mismatch() {
+    fn index_workload_checker_reports_each_kind_of_mismatch() {
         let right = || Seen {
             all: BTreeMap::from([(1, (3, "b3".to_owned())), (2, (4, "b4".to_owned()))]),
             duplicates: false,

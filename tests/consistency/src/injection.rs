@@ -25,8 +25,8 @@ const POLL: Duration = Duration::from_millis(10);
 /// the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
 /// The time allowed for one fault of the mixed nemesis, which has fourteen kinds of faults of a few
-/// seconds each. A valid run must inject one more kind for every `MIXED_LIMIT` plus two pauses of
-/// its duration, up to `MIXED_KINDS` kinds.
+/// seconds each. To be valid, a run must inject one kind of fault for each period of `MIXED_LIMIT`
+/// plus two pauses that it lasts, up to `MIXED_KINDS` kinds.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
 /// The duration of a long pause. It often exceeds the lease of an advisory lock, and is always
@@ -41,7 +41,8 @@ pub struct FaultLog {
     pub timeline: Vec<Fault>,
     /// Behaviour of a node that no fault explains.
     pub findings: Vec<String>,
-    /// Query processors that were started beyond the first of each node.
+    /// The number of replacement query processors that were started, that is, all but the first of
+    /// each node.
     pub processors_replaced: u64,
     pub gauges: Vec<Gauge>,
     pub availability: Availability,
@@ -59,7 +60,8 @@ impl FaultLog {
         }
     }
 
-    /// Waits for the condition or the end of the clients, and samples resource use meanwhile.
+    /// Waits until `condition` holds or the clients have finished. Samples the nodes' resource use
+    /// while it waits.
     fn wait_for(
         &mut self,
         cluster: &Cluster,
@@ -75,8 +77,8 @@ impl FaultLog {
         }
     }
 
-    /// Returns a finding if the run injected too few faults, so that the absence of anomalies
-    /// proves nothing. `pause` is the minimum time between two faults.
+    /// Returns a finding if the run injected so few faults that the absence of anomalies proves
+    /// nothing. `pause` is the minimum time between two faults.
     pub fn vacuity(
         &self,
         nemesis: Nemesis,
@@ -136,7 +138,7 @@ pub(crate) fn inject_faults(
             break;
         }
         commits = progress.commits();
-        // Every kind occurs once before any repeats.
+        // Shuffle the kinds of faults once per cycle, so that every kind occurs before any repeats.
         if turn % kinds.len() == 0 {
             kinds.shuffle(&mut random);
         }
@@ -189,7 +191,8 @@ pub(crate) fn inject_faults(
     cluster.heal();
     progress.mark_healed();
     fault_log.wait_for(&cluster, progress, begun, || false);
-    // Every node connects to its peers, so fewer connections mean that traffic bypassed the relay.
+    // Check that the nodes really used the relay. Every node connects to its peers, so fewer
+    // relayed connections than nodes mean that traffic bypassed it.
     if let Some(links) = links.filter(|links| links.opened() < links.nodes() as u64) {
         fault_log.findings.push(format!("only {} connections between nodes", links.opened()));
     }
@@ -200,7 +203,7 @@ pub(crate) fn inject_faults(
     (fault_log, cluster)
 }
 
-/// The kinds of faults that a nemesis injects, one at a time.
+/// The kinds of faults that `nemesis` chooses from. It injects one fault at a time.
 fn kinds(nemesis: Nemesis, has_links: bool) -> Vec<Nemesis> {
     use Nemesis::{Bridge, Clock, Cut, FailingDisk, Kill, Loss, OneWay, Part, Pause, Slow};
     use Nemesis::{SlowDisk, Stall, Terminate, Torn};
@@ -223,8 +226,8 @@ fn kinds(nemesis: Nemesis, has_links: bool) -> Vec<Nemesis> {
     kinds
 }
 
-/// Injects one fault and waits for its end. Returns false if there was no distinct fault, as for a
-/// nemesis that acts continuously.
+/// Injects one fault and waits until it has ended. Returns false if there was no fault with a start
+/// and an end, for example because the nemesis acts continuously.
 fn once(
     kind: Nemesis,
     random: &mut StdRng,
@@ -332,7 +335,7 @@ fn network(kind: Nemesis, random: &mut StdRng, all: &[ProxyControl]) {
     if kind == Nemesis::Cut {
         controls.cut();
     }
-    // Released only after the cut, so that the delayed responses are lost.
+    // End the stall only after the connections were cut, so that the delayed responses are lost.
     controls.stall_answers(false);
 }
 
@@ -341,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn run_with_too_few_faults_is_vacuous() {
+    fn consistency_run_with_too_few_faults_is_invalid() {
         let (time, timeline) = (Duration::from_secs(60), Timeline::new(Instant::now()));
         let fault = |kind| Fault { kind, from: Duration::ZERO, to: Duration::ZERO };
         let mut fault_log = FaultLog::default();

@@ -81,7 +81,7 @@ impl NodeSpec {
         self.options_in(self.region)
     }
 
-    /// The node's command-line options, with another region name.
+    /// Returns the node's command-line options, with `region` in place of the node's own region.
     pub fn options_in(self, region: &str) -> Vec<String> {
         let locality = format!("region={region},zone={}", self.zone);
         let share = self.share.into_iter().flat_map(|share| ["--share", share]);

@@ -1,8 +1,9 @@
 //! Cuts the link between two nodes that both lead a journal, and requires that writes resume while
-//! it is cut.
+//! the link is still cut.
 //!
-//! Each end needs the other's closed timestamps for a snapshot, and no election follows, because
-//! both leaders still reach a majority. Home regions put a leader on every full node.
+//! To take a snapshot, each of the two nodes needs the closed timestamps of the other's journal. No
+//! election resolves this, because both leaders still reach a majority. The test uses home regions
+//! to put a leader on every full node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,8 +19,8 @@ use crate::nemesis::Nemesis;
 use crate::network::LinkState;
 use crate::scenarios::{Availability, probe};
 
-/// The link stays cut for this long, and then until the probes at both ends have committed or timed
-/// out.
+/// The minimum time for which the link stays cut. After that, it stays cut until the test writes on
+/// the nodes at both ends have committed or timed out.
 const MINIMUM_CUT: Duration = Duration::from_secs(6);
 /// How long leaders may take to return to their home regions after an earlier fault.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);

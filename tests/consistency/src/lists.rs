@@ -17,9 +17,9 @@ use tokio_postgres::Client;
 
 use crate::session::{Failure, Outcome, Row, Session, number, rows};
 
-/// Keys in use at one time.
+/// The number of keys that the workload uses at any one time.
 const KEYS: u64 = 8;
-/// The average number of appends before a key retires.
+/// The average number of appends to a key before the workload stops using that key.
 const APPENDS_PER_KEY: u64 = 12;
 const MOST_OPERATIONS: usize = 4;
 /// The number of keys per transaction of the final read.
@@ -40,7 +40,8 @@ impl Isolation {
         }
     }
 
-    /// Each level has its own table, so both workloads can run at once.
+    /// The workload's table. Each isolation level has its own, so that the workloads for both
+    /// levels can run at once.
     fn table(self) -> &'static str {
         match self {
             Isolation::Snapshot => "lists",
@@ -74,7 +75,7 @@ enum AccessPath {
     Join,
 }
 
-/// The workload and its log.
+/// The list-append workload, with the history of transactions that it has recorded.
 pub struct Lists {
     isolation: Isolation,
     recorder: RefCell<Recorder>,
@@ -95,7 +96,7 @@ impl Lists {
         let first = self.first_key();
         let mut steps = Vec::new();
         for _ in 0..count {
-            // Skewed towards the lower keys.
+            // Taking the minimum of two draws skews the choice towards the lower keys.
             let key = first + random.random_range(0..KEYS).min(random.random_range(0..KEYS));
             if random.random_bool(0.5) {
                 let mut values = self.values.borrow_mut();
@@ -223,15 +224,16 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
         write_write: seconds * 2,
         write_read: seconds * 2,
         read_write: seconds * 2,
-        // Under SERIALIZABLE a write skew is an anomaly, so none is required.
+        // Require a write skew only under snapshot isolation. Under SERIALIZABLE it would be an
+        // anomaly.
         skews: if isolation == Isolation::Snapshot && seconds >= 10 { 1 } else { 0 },
         failed_per_mille: 5,
     }
 }
 
-/// Whether a history that is still being recorded will meet the minimum counts in `floors` when it
-/// ends. Counts only grow, but the share of failed transactions can fall, so twice its minimum is
-/// required.
+/// Whether a history that is still being recorded will meet the minimum coverage `floors` when it
+/// ends. Counts only grow, but the fraction of failed transactions can fall, so twice the minimum
+/// fraction is required.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })
@@ -275,7 +277,8 @@ fn statement(table: &str, step: &Operation, path: AccessPath) -> String {
     }
 }
 
-/// The operations that a statement performed, with their results. A range read covers two keys.
+/// Converts the rows that a statement returned into the operations to record, with their results. A
+/// range read becomes two reads, of adjacent keys.
 fn observed(step: &Operation, path: AccessPath, found: &[Row]) -> Vec<Operation> {
     match step {
         Operation::Append { .. } => vec![step.clone()],

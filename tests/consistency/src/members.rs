@@ -13,7 +13,8 @@ use tests::{Server, forming};
 
 use crate::cluster::{Cluster, LocalNode};
 
-/// A command may wait for sessions to end and for copies of the data.
+/// The time limit for an operator command. It is long, because a command may wait for sessions to
+/// end and for data to be copied.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
@@ -76,7 +77,8 @@ impl Cluster {
         if is_lost { Ok(()) } else { old.await_clean_exit() }
     }
 
-    /// Joins a new node, then decommissions and returns the node with this index and id.
+    /// Replaces the node with this index and id: a new node joins, and the old one is
+    /// decommissioned. Returns the old node.
     pub(crate) fn replace_node(&mut self, index: usize, number: u64) -> Result<LocalNode, String> {
         let other = &self.nodes[(index + 1) % self.nodes.len()];
         let place = self.free_places().next().expect("there is one place more than nodes");
@@ -108,7 +110,7 @@ impl Cluster {
         let status = forming::status(&self.pick(random).server);
         let process = status["processors"][0]["pid"].as_i64();
         let process = process.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        // The supervisor may have just replaced the process.
+        // The kill may fail, because the supervisor may have just replaced the process.
         process.is_some_and(|process| kill_process(process, Signal::KILL).is_ok())
     }
 }

@@ -21,7 +21,8 @@ const MIGRATION_GAP: Duration = Duration::from_millis(500);
 /// The response timeout during a migration. It is long, because a migration may span several
 /// faults.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// Writers pause for up to this long, so that their commits are not in step.
+/// Writers pause for a random time of up to this many milliseconds, so that they do not all commit
+/// at the same moments.
 const THINK_TIME_MS: u64 = 30;
 /// At least one migration must finish per this many fault-free seconds.
 const SECONDS_PER_MIGRATION: u64 = 15;
@@ -70,7 +71,7 @@ impl Migration {
 pub struct Migrations {
     kind: Migration,
     model: RefCell<Model>,
-    /// `None` while a migration runs.
+    /// When the next migration is due. `None` while a migration is running.
     next_migration: Cell<Option<Instant>>,
     attempted: Cell<u64>,
     finished: Cell<u64>,
@@ -126,7 +127,7 @@ impl Migrations {
         tokio::time::sleep(Duration::from_millis(random.random_range(0..THINK_TIME_MS))).await;
     }
 
-    /// Whether the migration was acknowledged.
+    /// Runs one migration. Returns whether the server acknowledged it.
     async fn migrate(&self, session: &mut Session, random: &mut StdRng) -> bool {
         let (table, finished) = (self.kind.table(), self.finished.get());
         match self.kind {
@@ -237,8 +238,8 @@ async fn autocommit(session: &mut Session, sql: &str) -> bool {
     session.is_connected() && session.autocommit(sql).await.0 == Outcome::Committed
 }
 
-/// Sends the statements one by one, as migration tools do. The server cannot retry such a
-/// transaction by itself.
+/// Runs `script` in one transaction, and sends its statements one by one, as migration tools do.
+/// The server cannot retry such a transaction by itself.
 async fn in_transaction(session: &mut Session, script: &str) -> bool {
     let body = async |client: &Client| {
         for statement in script.split(';') {

@@ -153,7 +153,8 @@ impl Nemesis {
         }
     }
 
-    /// Whether the nemesis needs [`crate::Cluster::for_scenarios`].
+    /// Whether the nemesis runs only as a failure scenario, on a cluster made by
+    /// [`crate::Cluster::for_scenarios`].
     pub fn is_scenario_only(self) -> bool {
         scenarios::reaction(self).is_some() && !Nemesis::ALL.contains(&self)
     }
@@ -187,7 +188,8 @@ impl Nemesis {
         matches!(self, Nemesis::Link | Nemesis::OneWayLink | Nemesis::MixedLinks)
     }
 
-    /// Whether clients must see no errors other than conflicts.
+    /// Whether the nemesis must be invisible to clients, which may then see no errors other than
+    /// transaction conflicts.
     pub fn is_transparent(self) -> bool {
         use Nemesis::{Clock, ClockBounds, ClockDrift, Recycle, Surplus, Upgrade};
         matches!(

@@ -36,7 +36,8 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// The chunks in flight per direction. Beyond that the sender waits, as with a TCP window.
+/// The most chunks of data that a proxied connection buffers in each direction. Beyond that the
+/// sender waits, as with a full TCP window.
 const CHUNKS_IN_FLIGHT: usize = 64;
 const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
@@ -46,9 +47,10 @@ const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// How traffic between nodes is intercepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wiring {
-    /// Proxies on the loopback interface: [`Network::start`].
+    /// The nodes are connected through proxies on the loopback interface; see [`Network::start`].
     Loopback,
-    /// [`Network::of_namespaces`], which moves the calling thread into a namespace.
+    /// Each node runs in its own network namespace: see [`Network::of_namespaces`], which also
+    /// moves the calling thread into a namespace.
     Namespaces,
 }
 
@@ -57,8 +59,8 @@ pub enum Wiring {
 pub struct LinkState {
     pub blocked: bool,
     pub delay: Duration,
-    /// The loss rate. A proxy delays a lost chunk by [`RETRANSMISSION_DELAY`], and all later chunks
-    /// wait for it.
+    /// The packet loss rate, in thousandths. A proxy simulates a loss by delaying a chunk of data
+    /// by [`RETRANSMISSION_DELAY`], and all later chunks wait behind it.
     pub lost_per_mille: u32,
 }
 
@@ -72,7 +74,7 @@ struct Pair {
 /// Controls all links; usable from any thread.
 #[derive(Clone)]
 pub struct Links {
-    /// `pairs[from][to]`
+    /// The link for each direction between two nodes, indexed as `pairs[from][to]`.
     pairs: Arc<Vec<Vec<Pair>>>,
     opened: Arc<AtomicU64>,
 }
@@ -97,14 +99,16 @@ impl Links {
         self.pairs.len()
     }
 
-    /// Sets the state of one direction. Its delay is added to the base latency.
+    /// Sets the state of the link from node `from` to node `to`, in that direction only. The delay
+    /// in `link` is added to the link's base latency.
     pub fn set(&self, from: usize, to: usize, link: LinkState) {
         let pair = &self.pairs[from][to];
         let usual = Duration::from_micros(pair.base_latency_micros.load(Ordering::Relaxed));
         pair.link.send_replace(LinkState { delay: link.delay + usual, ..link });
     }
 
-    /// Sets the base latency of both directions, which healing keeps.
+    /// Sets the base latency between two nodes, in both directions. Healing the links does not
+    /// remove it.
     pub fn set_base_latency(&self, one: usize, other: usize, delay: Duration) {
         let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
         for (from, to) in [(one, other), (other, one)] {
@@ -157,7 +161,8 @@ impl Network {
         })
     }
 
-    /// Runs the tasks that `spawn` starts until the network is dropped.
+    /// Starts the network's thread, and calls `spawn` there to start the tasks that carry the
+    /// traffic. They run until the network is dropped.
     fn run(
         places: Vec<Place>,
         namespaces: Vec<Namespace>,
@@ -171,7 +176,7 @@ impl Network {
             let runtime = runtime.expect("a runtime can be made");
             LocalSet::new().block_on(&runtime, async move {
                 spawn(own);
-                // Returns when the sender is dropped.
+                // Keep the tasks running until the `Network` drops the sending end of this channel.
                 let _ = ended.await;
             });
         });
@@ -237,7 +242,8 @@ async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize,
     };
     let Some(server) = server else { return };
     for stream in [&stream, &server] {
-        // If this fails, the connection closes with FIN instead of RST, which is still a fault.
+        // Make the socket close with RST when it is cut. If this call fails, the socket closes with
+        // FIN, which is still a fault.
         let _ = stream.set_zero_linger();
         let _ = stream.set_nodelay(true);
     }

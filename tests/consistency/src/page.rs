@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn table_highlights_invalid_runs() {
+    fn consistency_report_table_highlights_invalid_runs() {
         let entry = |layout, is_valid| Entry {
             layout: Some(layout),
             nemesis: Nemesis::Kill,

@@ -27,7 +27,7 @@ const COMMITS_AFTER_FAULTS: u64 = 10;
 /// its minimum coverage.
 #[derive(Clone, Copy, Debug)]
 pub enum Length {
-    /// Faults follow each other for at least this long.
+    /// Faults are injected one after another for at least this long.
     Time(Duration),
     /// Runs until `faults` faults have been injected and healed, and each workload has made at
     /// least `commits` commits. The coverage is then the same on fast and slow machines.
@@ -42,8 +42,9 @@ impl Length {
         }
     }
 
-    /// The number of fault-free seconds that this run is equivalent to. The minimum coverage of
-    /// each workload is defined per fault-free second.
+    /// The number of seconds without faults in which the workloads would do as much as in this run.
+    /// Each workload's minimum coverage (its required commits and conflicts) is defined per such
+    /// second.
     pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
         match (self, nemesis) {
             (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
@@ -110,8 +111,9 @@ impl Progress {
         let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
         match self.length {
             Length::Time(time) => {
-                // For a workload with a history, use the commit count as an estimate of its
-                // coverage. Running the checker on a long history would stall all clients.
+                // If the workload records a transaction history, estimate from its commit count
+                // whether it has reached its minimum coverage. Running the checker on a long
+                // history would stall all clients.
                 let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
                 let has_enough = || match work.has_history() {
                     true => has_commits,
@@ -141,7 +143,7 @@ impl Progress {
             || self.commits().iter().zip(commits_before).all(has_advanced)
     }
 
-    /// `None` if faults continue until the clients end.
+    /// The number of faults to inject. `None` if faults continue until the clients finish.
     pub fn wanted_faults(&self) -> Option<u64> {
         match self.length {
             Length::Time(_) => None,
@@ -182,7 +184,7 @@ mod tests {
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]
-    fn counted_run_requires_commits_after_the_last_fault() {
+    fn consistency_run_with_fixed_fault_count_requires_commits_after_the_last_fault() {
         let work = Work::new(Workload::Bank);
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);

@@ -64,8 +64,8 @@ async fn pass(client: TcpStream, controls: ProxyControl) {
     let node = *controls.node.borrow();
     let Ok(server) = TcpStream::connect(node).await else { return };
     for stream in [&client, &server] {
-        // A cut ends the connection with RST, as when a middlebox loses its state. If this call
-        // fails, the connection closes with FIN, which is still a fault.
+        // Make the socket close with RST when the connection is cut, as when a middlebox loses its
+        // state. If this call fails, the socket closes with FIN, which is still a fault.
         let _ = stream.set_zero_linger();
         let _ = stream.set_nodelay(true);
     }

@@ -30,7 +30,8 @@ enum Access {
         value: u64,
         version: u64,
     },
-    /// Version 0 is the absence of the row.
+    /// The transaction read this version of the register. Version 0 means that the row did not
+    /// exist.
     Saw {
         key: u64,
         value: u64,
@@ -45,11 +46,12 @@ struct Done {
     accesses: Vec<Access>,
 }
 
-/// The workload and its log.
+/// The register workload, with the history of transactions that it has recorded.
 #[derive(Default)]
 pub struct Registers {
     recorder: RefCell<Recorder>,
-    /// In order of completion; `index` is the transaction's position in the recorder.
+    /// The finished transactions, in order of completion. The `index` of each is its position in
+    /// `recorder`.
     done: RefCell<Vec<Done>>,
     values: RefCell<u64>,
 }
@@ -122,7 +124,9 @@ impl Registers {
         }
     }
 
-    /// The transactions so far, as reads of lists and appends to them.
+    /// Converts the register transactions so far into a list-append history for the checker: a
+    /// write becomes an append, and a read returns the register's values up to the version that it
+    /// saw.
     fn history(&self, findings: &mut Vec<String>) -> History {
         let mut history = self.recorder.borrow().clone().finish();
         let done = self.done.borrow();
@@ -130,8 +134,8 @@ impl Registers {
         for one in done.iter() {
             let of_reads = |key: u64, value: u64, version: u64| {
                 let order = orders.get(&key);
-                // A version with no known value was written by a transaction of unknown outcome,
-                // and is left out.
+                // Leave out the versions whose value is not known. They were written by
+                // transactions of unknown outcome.
                 let mut list: Vec<u64> = (1..version)
                     .filter_map(|version| order.and_then(|order| order.get(&version)).copied())
                     .collect();
@@ -176,7 +180,8 @@ fn floors(seconds: u64) -> MinimumCoverage {
     }
 }
 
-/// The values of each key by version, from the results of committed and unknown transactions.
+/// Reconstructs the version order of each register: a map from key to version number to value. It
+/// uses the results of committed transactions and of those with an unknown outcome.
 fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u64, u64>> {
     let mut orders: BTreeMap<u64, BTreeMap<u64, u64>> = BTreeMap::new();
     let all =
@@ -286,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_version_is_attributed_to_its_only_possible_writer() {
+    fn register_checker_attributes_an_unseen_version_to_its_only_possible_writer() {
         let wrote = |key, value, version| Access::Wrote { key, value, version };
         let all = [
             done(0, Status::Unknown, vec![wrote(1, 10, 1), wrote(2, 11, 1)]),
@@ -304,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn version_with_two_committed_writers_is_a_finding() {
+    fn register_checker_reports_a_version_with_two_committed_writers() {
         let wrote = |value| vec![Access::Wrote { key: 1, value, version: 1 }];
         let all = [done(0, Status::Committed, wrote(5)), done(1, Status::Committed, wrote(6))];
         let mut findings = Vec::new();

@@ -25,7 +25,8 @@ const MUTEXES: u64 = 2;
 const HOLD: Duration = Duration::from_millis(3);
 /// Each mode and isolation level must commit at least once per this many fault-free seconds.
 const SECONDS_PER_COMMIT: u64 = 5;
-/// The minimum commits of any run. Each mode must also commit once at READ COMMITTED.
+/// The minimum number of commits in any run. Each concurrency mode must also commit at least once
+/// at READ COMMITTED.
 const MIN_COMMITS: u64 = 15;
 
 pub const SCHEMA: &str =
@@ -54,7 +55,8 @@ impl Level {
     }
 }
 
-/// How a transaction gets the next ticket.
+/// How a transaction locks a counter and computes the counter's next value, which it records as a
+/// ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// SELECT with this locking clause, then UPDATE to the value read plus one.
@@ -64,11 +66,13 @@ enum Form {
     /// The lock is taken, released by ROLLBACK TO SAVEPOINT, and taken again.
     AfterRollback,
     WithLockTimeout,
-    /// `SET value = value + 1`, which must be evaluated on the latest version.
+    /// Runs `SET value = value + 1`, which the server must evaluate on the latest version of the
+    /// row.
     Increment,
     /// LOCK TABLE, then a SELECT without a locking clause.
     TableLock,
-    /// FOR UPDATE on a row that is never updated, then a read of the highest ticket.
+    /// Locks a row that is never updated with FOR UPDATE, as a mutex, and then reads the highest
+    /// counter value (ticket) issued so far.
     Mutex,
 }
 
@@ -102,7 +106,7 @@ struct Ticket {
     number: u64,
 }
 
-/// The workload and its history.
+/// The row lock workload, with the attempts that it has recorded.
 #[derive(Default)]
 pub struct RowLocks {
     attempts: RefCell<Vec<Attempt>>,
@@ -128,7 +132,8 @@ impl RowLocks {
         self.attempts.borrow_mut()[id].outcome = outcome;
     }
 
-    /// One statement reads both tables, since a commit of unknown outcome may still take effect.
+    /// Reads the final tickets and counters. One statement reads both tables, so that they share a
+    /// snapshot even if a commit of unknown outcome takes effect late.
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
         let sql = format!(
             "select attempt, key, ticket from counter_tickets
@@ -145,7 +150,8 @@ impl RowLocks {
         Ok(())
     }
 
-    /// Commits and serialization failures of each mode that has made an attempt.
+    /// The numbers of commits and of serialization failures, by concurrency mode and isolation
+    /// level. Modes that made no attempt are left out.
     fn counts(&self) -> BTreeMap<(Mode, Level), (u64, u64)> {
         let mut counts: BTreeMap<_, (u64, u64)> = BTreeMap::new();
         let conflict = Outcome::Failed(Some("40001".to_owned()));
@@ -268,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_finds_lost_updates_and_non_atomic_commits() {
+    fn row_lock_checker_finds_lost_updates_and_non_atomic_commits() {
         let attempt = |keys: &[u64], outcome| Attempt {
             mode: Mode::Locking,
             level: Level::ReadCommitted,

@@ -31,7 +31,7 @@ const CONNECT_SLICE: Duration = Duration::from_secs(1);
 /// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// They run concurrently, each with its own tables, clients and checker.
+    /// The workloads to run. They run concurrently, each with its own tables, clients and checker.
     pub workloads: Vec<Workload>,
     pub nemesis: Nemesis,
     pub concurrency: Concurrency,
@@ -73,7 +73,7 @@ pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     evaluate(plan, block_on(drive(plan, cluster)))
 }
 
-/// All clients share one thread, so the order of their log is real time.
+/// Runs all clients on the calling thread, so that they log their events in real-time order.
 pub(crate) fn block_on(clients: impl Future<Output = FinishedRun>) -> FinishedRun {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime.expect("a runtime can be made"), clients)
@@ -140,7 +140,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
         .then(|| tokio::task::spawn_local(cancel(tokens.clone(), working, random.random())));
     let (nemesis, pause, seed) = (plan.nemesis, plan.pause, random.random());
     let shared = progress.clone();
-    // On its own thread, because starting and stopping processes blocks.
+    // Inject the faults on a separate thread, because starting and stopping processes blocks.
     let injecting = tokio::task::spawn_blocking(move || {
         injection::inject_faults(nemesis, pause, seed, cluster, &controls, &shared)
     });
@@ -181,7 +181,8 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
 pub(crate) async fn create_tables(workloads: &[Workload], session: &mut Session) {
     assert!(session.ready().await, "a node takes connections");
     for workload in workloads {
-        // Retried, because leaders may still change. The schema statements are idempotent.
+        // Retry until the tables exist, because leaders may still be changing. The schema
+        // statements are idempotent.
         loop {
             let outcome = session.autocommit(&workload.schema()).await.0;
             if outcome == Outcome::Committed {
@@ -222,7 +223,7 @@ async fn cancel(tokens: CancelTokens, clients: usize, seed: u64) {
         tokio::time::sleep(Duration::from_millis(random.random_range(CANCEL_GAP_MS))).await;
         let token = tokens.borrow()[random.random_range(0..clients)].clone();
         if let Some(token) = token {
-            // Fails if the node is down.
+            // Ignore errors: the cancel request fails if the node is down.
             let _ = token.cancel_query(NoTls).await;
         }
     }

@@ -66,7 +66,8 @@ pub fn nemeses() -> Vec<Nemesis> {
     SCENARIOS.iter().map(|(nemesis, ..)| *nemesis).collect()
 }
 
-/// The reaction that a valid run under `nemesis` has verified; `None` if it has no scenario.
+/// Describes how the cluster must react to the fault in the failure scenario of `nemesis`. Returns
+/// `None` if the nemesis has no scenario.
 pub fn reaction(nemesis: Nemesis) -> Option<&'static str> {
     SCENARIOS.iter().find(|(one, ..)| *one == nemesis).map(|(.., reaction)| *reaction)
 }
@@ -74,7 +75,7 @@ pub fn reaction(nemesis: Nemesis) -> Option<&'static str> {
 /// How well the cluster kept committing during the faults of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Availability {
-    /// Faults whose victim led a journal.
+    /// The number of faults that hit a node that was leading a journal.
     pub leaders_hit: u64,
     /// The longest commit on a healthy node during a fault; `None` if no node was healthy.
     pub longest: Option<Duration>,
@@ -83,7 +84,8 @@ pub struct Availability {
 }
 
 impl Availability {
-    /// `None` unless some node committed under a lasting fault.
+    /// Describes how soon writes resumed during the faults. Returns `None` unless some node
+    /// committed during a lasting fault.
     pub fn summary(&self) -> Option<String> {
         let resumed = format!("writes resumed within {:.2} s", self.longest?.as_secs_f64());
         Some(match self.stopped_ends {
@@ -99,7 +101,8 @@ struct Scenario<'a> {
     random: &'a mut StdRng,
     availability: &'a mut Availability,
     links: Links,
-    /// The victim's index in the cluster; `number` is its node id.
+    /// The index in the cluster of the victim, the node that suffers the fault. `number` is its
+    /// node id.
     victim: usize,
     number: u64,
     /// Selects the variant, 0 or 1, of a fault that has two.
@@ -122,8 +125,8 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // The first two turns cover both variants of the fault. The first three cover both with a
-    // leader as the victim.
+    // Choose one of the fault's two variants. With this formula both variants occur in the first
+    // two turns, and both occur with a leader as the victim in the first three turns.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
@@ -141,8 +144,9 @@ fn all_serve(cluster: &Cluster) -> Result<(), String> {
     cluster.sql_targets().iter().try_for_each(probe::await_commit)
 }
 
-/// Alternates between the nodes that lead the most and the fewest journals. Returns the number of
-/// journals led, the node's index and its id.
+/// Chooses the node that suffers the fault. Successive turns alternate between the node that leads
+/// the most journals and the one that leads the fewest. Returns the number of journals that it
+/// leads, its index and its id.
 fn choose_victim(cluster: &Cluster, turn: usize) -> Result<(usize, usize, u64), String> {
     let mut nodes = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
@@ -176,7 +180,7 @@ impl Scenario<'_> {
         &self.cluster.nodes[self.others()[0]]
     }
 
-    /// The links from the victim to each other node, as pairs of network places.
+    /// The links from the victim to each other node, as pairs of indexes into `Network::places`.
     fn pairs(&self) -> Vec<(usize, usize)> {
         let place = |index: usize| self.cluster.nodes[index].place;
         self.others().into_iter().map(|other| (place(self.victim), place(other))).collect()
@@ -197,7 +201,8 @@ impl Scenario<'_> {
                 .iter()
                 .map(|node| scope.spawn(|| probe::commit_until_stopped(node, &stop)))
                 .collect();
-            // The scope joins the probes even after a panic, so they must be stopped first.
+            // Catch a panic, so that the probe threads are told to stop first. The thread scope
+            // joins them even after a panic, and would otherwise wait forever.
             let outcome = catch_unwind(AssertUnwindSafe(|| fault(self)));
             stop.store(true, Ordering::Relaxed);
             let outcome = outcome.unwrap_or_else(|panic| resume_unwind(panic));

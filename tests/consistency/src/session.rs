@@ -22,7 +22,7 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Committed,
-    /// Certainly without effect. Holds the SQLSTATE, if there was one.
+    /// The transaction certainly had no effect. Holds the SQLSTATE, if the server sent one.
     Failed(Option<String>),
     Unknown,
 }
@@ -40,10 +40,10 @@ pub struct SqlTarget {
     pub tls: Option<Tls>,
 }
 
-/// One client.
+/// One test client: its connection to the cluster, which it reopens as needed, and its settings.
 pub struct Session {
-    /// The process id in the history. It changes after each unknown outcome, because that
-    /// transaction may still be running.
+    /// The client's process id in the recorded history, as in Jepsen. The client takes a new id
+    /// after each unknown outcome, because that transaction may still be running.
     pub process: u32,
     slot: usize,
     nodes: Vec<SqlTarget>,
@@ -54,7 +54,7 @@ pub struct Session {
     pub until: Instant,
     /// The timeout for each response.
     pub timeout: Duration,
-    /// Takes effect at the next connection.
+    /// The session's concurrency mode. A change takes effect at the next connection.
     pub mode: Mode,
     pub committed: u64,
     connections: usize,
@@ -165,8 +165,8 @@ impl Session {
         };
         let ended = tokio::time::timeout(self.timeout, client.batch_execute("commit")).await;
         let outcome = self.end(client, ended.ok());
-        // A cancel that arrives while COMMIT is being parsed leaves the transaction block open and
-        // aborted.
+        // Roll back after a cancelled COMMIT. A cancel that arrives while COMMIT is being parsed
+        // leaves the transaction block open and aborted.
         let was_cancelled = matches!(&outcome, Outcome::Failed(Some(code)) if code == "57014");
         if let Some(client) = self.connection.take_if(|_| was_cancelled) {
             self.roll_back(client).await;
@@ -174,7 +174,7 @@ impl Session {
         (outcome, Some(result))
     }
 
-    /// Keeps the connection only if ROLLBACK succeeds.
+    /// Rolls back the open transaction. The connection is kept only if ROLLBACK succeeds.
     async fn roll_back(&mut self, client: Client) {
         let undone = tokio::time::timeout(self.timeout, client.batch_execute("rollback")).await;
         self.connection = matches!(undone, Ok(Ok(()))).then_some(client);
@@ -247,7 +247,7 @@ async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Error> {
         return connect_through(tls.clone(), &config).await;
     }
     let (client, connection) = config.connect(NoTls).await?;
-    // The `Client` reports connection errors too.
+    // Ignore the connection task's result, because the `Client` reports connection errors too.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
@@ -278,7 +278,7 @@ pub fn execute_once(node: &SqlTarget, sql: &str, limit: Duration) -> Result<(), 
 /// Makes a node attempt a write, and ignores the outcome.
 pub fn force_write(node: &SqlTarget) {
     const WRITE: &str = "create table if not exists written (); insert into written default values";
-    // The node may be about to exit.
+    // Ignore the result, because the node may be about to exit.
     let _ = execute_once(node, WRITE, CONNECT_LIMIT * 2);
 }
 

@@ -32,17 +32,19 @@ use crate::timeline::{Log, Timeline};
 use crate::verdict::Report;
 use crate::workload::{Work, Workload};
 
-/// How far the reader's clock is set back. It must not be more, because a node stops trusting a
-/// wall clock that differs from cluster time by more than 500 ms and twice its bound.
+/// How far the reader's clock is set back. The offset must not be larger, because a node stops
+/// trusting a wall clock that differs from cluster time by more than 500 ms plus twice its clock
+/// error bound.
 const LAG: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(120);
 const WRITER: usize = 0;
 const READER: usize = 1;
 
-/// Runs until `count` reads have been stale, and checks the history like that of any other run.
+/// Runs the list-append workload until `count` reads have been stale, and then checks the recorded
+/// history with the ordinary checker.
 ///
 /// # Panics
-/// If there are fewer by the deadline.
+/// If fewer than `count` reads were stale by the deadline.
 pub fn provoke(count: u64) -> Report {
     let plan = Plan {
         workloads: vec![Workload::Append],

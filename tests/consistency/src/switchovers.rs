@@ -39,7 +39,8 @@ fn form(specs: &[NodeSpec], founding: &[&str]) -> Vec<Server> {
 }
 
 impl Cluster {
-    /// Two clusters of this layout, without delays, that switch over `count` times.
+    /// Starts a primary and a standby cluster, each with this layout and without network delays,
+    /// for a test with `count` switchovers.
     pub fn for_switchovers(layout: Layout, count: u64) -> Cluster {
         let (specs, folder) = (layout.specs(), tempfile::tempdir().expect("a directory"));
         let mut servers = form(specs, &[]);

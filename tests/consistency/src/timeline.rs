@@ -79,7 +79,8 @@ impl Timeline {
         self.codes.entry(code).or_insert_with(message).times += 1;
     }
 
-    /// Findings for the SQLSTATEs that neither the nemesis nor the workloads' `conflicts` explain.
+    /// Returns a finding for each SQLSTATE that occurred, except those that `nemesis` can cause and
+    /// those listed in `conflicts`.
     pub fn unexpected_errors(&self, nemesis: Nemesis, conflicts: &[&str]) -> Vec<String> {
         let wrong = self.codes.iter().filter(|(code, _)| !is_expected(code, nemesis, conflicts));
         wrong
@@ -90,7 +91,8 @@ impl Timeline {
     }
 }
 
-/// The workloads cause `conflicts` themselves. Any other error needs a fault that explains it.
+/// Whether an error with this SQLSTATE is expected. The workloads themselves cause the codes in
+/// `conflicts`; any other code needs a fault of `nemesis` that explains it.
 fn is_expected(code: &str, nemesis: Nemesis, conflicts: &[&str]) -> bool {
     match code {
         _ if conflicts.contains(&code) => true,
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_other_than_conflicts_need_a_matching_fault() {
+    fn client_errors_other_than_conflicts_must_be_explained_by_an_injected_fault() {
         for (code, nemesis, expected) in [
             ("40001", Nemesis::None, true),
             ("57P01", Nemesis::None, false),

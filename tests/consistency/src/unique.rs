@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 use crate::lists::Isolation;
 use crate::session::{Outcome, Session, number, rows};
 
-/// The number of attempts per name.
+/// The number of inserts that compete for each unique name.
 const RIVALS: u64 = 4;
 
 pub const SCHEMA: &str = "drop table if exists people;

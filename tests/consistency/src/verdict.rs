@@ -1,4 +1,4 @@
-//! The results of a run.
+//! The results of one test run.
 
 use std::fmt;
 use std::path::Path;
@@ -28,14 +28,14 @@ pub struct Report {
     pub seed: u64,
     pub time: Duration,
     pub verdicts: Vec<Verdict>,
-    /// Findings about the nodes, which belong to no workload.
+    /// Findings about the nodes themselves, as opposed to the findings of a workload's checker.
     pub findings: Vec<String>,
     pub timeline: Timeline,
-    /// The number of faults, and the time ranges of those that have a start and an end.
+    /// The total number of faults, and the time ranges of the faults that have a start and an end.
     pub faults: (u64, Vec<Fault>),
     /// The samples of resource use.
     pub gauges: Vec<Gauge>,
-    /// Measured during failure scenarios and link cuts.
+    /// How well the cluster kept committing during failure scenarios and link cuts.
     pub availability: Availability,
 }
 

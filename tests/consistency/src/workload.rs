@@ -61,7 +61,7 @@ impl Workload {
         Workload::Index,
     ];
 
-    /// Each workload has tables of its own.
+    /// The SQL that creates the workload's tables. No two workloads share a table.
     pub fn schema(self) -> String {
         match self {
             Workload::Append => lists::schema(Isolation::Snapshot),
@@ -98,7 +98,7 @@ pub enum Work {
 pub struct Evaluation {
     /// The counts, as a line of the report.
     pub summary: String,
-    /// The violations.
+    /// The violations that the workload's checker found.
     pub findings: Vec<String>,
     /// The history in Elle's format, if the workload has one.
     pub history: Option<String>,
@@ -152,7 +152,7 @@ impl Work {
             Work::Migrations(work) => work.finish(session).await,
             Work::Advisory(work) => work.finish(session).await,
             Work::RowLocks(work) => work.finish(session).await,
-            // No final read is needed, because each result was checked when it arrived.
+            // This workload needs no final read, because each result was checked when it arrived.
             Work::Sequences(_) => Ok(()),
         }
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consistency::{Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, Wiring, Workload};
 
-/// The minimum number of commits per workload and run. A fast machine reaches it before all faults
-/// are injected, and so commits more.
+/// The minimum number of commits that each workload makes in a test run. A fast machine reaches
+/// this number before all faults are injected, and so commits more.
 const COMMITS: u64 = 60;
 const COMMITS_WITHOUT_FAULTS: u64 = 150;
 
@@ -105,7 +105,7 @@ fn endpoint_clients_are_consistent_across_switchovers() {
     assert_eq!(report.faults.1.len(), 3);
 }
 
-/// Optimistic and locking sessions share the rows of each workload.
+/// Runs workloads in which optimistic and locking sessions access the same rows.
 fn in_mixed_modes(nemesis: Nemesis, faults: u64, cluster: Cluster) {
     let workloads = [Workload::RowLock, Workload::Append, Workload::AppendSerializable];
     let plan = Plan { concurrency: Concurrency::Mixed, ..plan(nemesis, faults, &workloads) };

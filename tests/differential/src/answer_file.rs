@@ -9,7 +9,8 @@ use super::compare::{FIRST_OWN_OID, hex};
 use super::wire::{Answer, Column, Diagnostic, Row};
 
 const NULL: &str = "\\N";
-/// Stands for an empty field. Without it a line could end in white space, which editors remove.
+/// Represents an empty field in an answer file. Without this marker a line could end in white
+/// space, which editors remove.
 const EMPTY: &str = "\\E";
 /// Stands for the OID of any user-defined type.
 const USER_TYPE: &str = "user";
@@ -37,7 +38,8 @@ impl AnswerFile {
         format!("postgres {}\n{}", self.version, entries.collect::<String>())
     }
 
-    /// An error starts with the line number.
+    /// Parses the text of an answer file. An error message starts with the number of the offending
+    /// line.
     pub fn parse(text: &str) -> Result<AnswerFile, String> {
         let mut lines = text.lines().zip(1..);
         let version = lines.next().and_then(|(line, _)| line.strip_prefix("postgres "));
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn text_answers_round_trip() {
+    fn answer_file_round_trips_text_results() {
         let column =
             |name: &str, type_oid, modifier| Column { name: name.to_owned(), type_oid, modifier };
         let answer = Answer {
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_answers_round_trip() {
+    fn answer_file_round_trips_binary_results() {
         let with_rows = |rows| Ok(Answer { rows, ..Answer::default() });
         let failed = Ok(Answer { error: Some(diagnostic()), ..Answer::default() });
         for text in [with_rows(Vec::new()), with_rows(awkward_rows())] {
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn parser_reports_malformed_lines_by_number() {
+    fn answer_file_parser_reports_malformed_lines_by_number() {
         for line in
             ["rows 1", "row \\q", "row \\x4", "binary 123", "columns x", "error ERROR", "tag"]
         {

@@ -50,8 +50,8 @@ impl Answers {
         self.fail_if_stale(problems.collect())
     }
 
-    /// Rewrites the stale files and removes those without a corpus file. Returns how many files
-    /// changed.
+    /// Rewrites the outdated answer files, and removes the answer files whose corpus file no longer
+    /// exists. Returns how many files changed.
     pub fn update(&self, scripts: &[Script], current: &Reference) -> Result<usize, String> {
         let version = &current.version;
         if version.split('.').next() != Some(MAJOR_VERSION) {
@@ -187,7 +187,8 @@ fn entries(script: &Script, responses: &[Response]) -> Vec<Entry> {
     entries.collect()
 }
 
-/// The first lines of `text` that are not at the same place in `other`, indented.
+/// Returns the first few lines of `text` that differ from the line with the same number in `other`.
+/// Each line is indented for display.
 fn differing_lines(text: &str, other: &str) -> String {
     let mut others = other.lines();
     let lines = text.lines().filter(|line| others.next() != Some(line));
@@ -236,14 +237,14 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_line_numbers_do_not_make_answers_stale() {
+    fn corpus_comments_and_line_numbers_do_not_make_stored_answers_stale() {
         let (_folder, answers) = stored();
         let moved = scripts(&format!("-- A comment.\n\n{CORPUS}"));
         assert_eq!(answers.read(&moved), Ok(reference("16.1", "1").responses));
     }
 
     #[test]
-    fn changed_statements_make_answers_stale() {
+    fn changed_corpus_statements_make_stored_answers_stale() {
         let (_folder, answers) = stored();
         for (corpus, expected) in [
             (CORPUS.replace("select 1", "select 2"), "file.sql:1: no stored answer to: select 2"),
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_answer_is_stale_until_updated() {
+    fn stored_answer_that_differs_from_postgres_is_stale_until_updated() {
         let (_folder, answers) = stored();
         let (scripts, current) = (scripts(CORPUS), reference("16.2", "2"));
         assert_stale(answers.check(&scripts, &current), "PostgreSQL 16.1:\n        row 1\n");
@@ -267,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn minor_release_with_equal_answers_changes_nothing() {
+    fn postgres_minor_release_with_equal_answers_leaves_answer_files_unchanged() {
         let (_folder, answers) = stored();
         assert_eq!(answers.check(&scripts(CORPUS), &reference("16.2", "1")), Ok(()));
         assert_eq!(answers.update(&scripts(CORPUS), &reference("16.2", "1")), Ok(0));
     }
 
     #[test]
-    fn update_refuses_another_major_version() {
+    fn answer_file_update_refuses_another_postgres_major_version() {
         let (_folder, answers) = stored();
         assert!(answers.update(&scripts(CORPUS), &reference("18.1", "2")).is_err());
     }

@@ -68,7 +68,8 @@ pub fn binary(sql: &str, answer: Answer) -> Answer {
             } else if FLOAT_TYPES.contains(&column.type_oid) {
                 clear_nan_sign(bytes);
             } else if FLOAT_ARRAY_TYPES.contains(&column.type_oid) {
-                // The rest of a malformed array is left unchanged, so it shows as a difference.
+                // Ignore a failure: the remainder of a malformed array stays unchanged, and the
+                // comparison then reports it as a difference.
                 let _ = for_each_element(bytes, clear_nan_sign);
             }
         }
@@ -79,8 +80,9 @@ pub fn binary(sql: &str, answer: Answer) -> Answer {
     Answer { rows, ..Answer::default() }
 }
 
-/// An OID and an array of OIDs both consist of 32-bit words. The word -1 is the length of a NULL
-/// element.
+/// Replaces every OID that varies between installations with one fixed value, in a binary OID or
+/// array of OIDs. Both consist of 32-bit words. The word -1 is left alone, because it is the length
+/// of a NULL element.
 fn mask_unstable_oids(bytes: &mut [u8]) {
     for word in bytes.as_chunks_mut::<4>().0 {
         if (FIRST_UNSTABLE_OID..u32::MAX).contains(&u32::from_be_bytes(*word)) {
@@ -89,7 +91,8 @@ fn mask_unstable_oids(bytes: &mut [u8]) {
     }
 }
 
-/// The sign of a computed NaN depends on the processor and on the compiler's optimizations.
+/// Clears the sign bit if `bytes` is a NaN in binary format. The sign of a computed NaN depends on
+/// the processor and on the compiler's optimizations.
 fn clear_nan_sign(bytes: &mut [u8]) {
     let is_nan = <[u8; 4]>::try_from(&*bytes).is_ok_and(|bits| f32::from_be_bytes(bits).is_nan())
         || <[u8; 8]>::try_from(&*bytes).is_ok_and(|bits| f64::from_be_bytes(bits).is_nan());
@@ -101,7 +104,7 @@ fn clear_nan_sign(bytes: &mut [u8]) {
 /// Visits the non-null elements of an array in binary format. `None` if the array is malformed.
 fn for_each_element(array: &mut [u8], visit: fn(&mut [u8])) -> Option<()> {
     let dimensions = u32::from_be_bytes(*array.first_chunk()?) as usize;
-    // The header has three words, and two more for each dimension.
+    // Skip the array's header: three 4-byte words, and two more for each dimension.
     let mut rest = array.get_mut(12 + 8 * dimensions..)?;
     while let Some((length, tail)) = rest.split_first_chunk_mut() {
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
@@ -134,7 +137,7 @@ mod tests {
     use super::*;
     use crate::wire::Column;
 
-    /// One column, with a row for each value.
+    /// Builds an answer with one column, and one row for each value.
     fn answer(type_oid: u32, values: &[u32]) -> Answer {
         Answer {
             columns: vec![vec![Column { name: "x".to_owned(), type_oid, modifier: -1 }]],
@@ -144,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn row_order_is_kept_only_with_order_by() {
+    fn canonical_answer_keeps_row_order_only_with_order_by() {
         for form in [text, binary] {
             let both = |sql| [[1, 2], [2, 1]].map(|values| form(sql, answer(23, &values)));
             let [left, right] = both("select x from t");
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_oids_that_a_server_assigns_are_masked() {
+    fn canonical_answer_masks_only_oids_that_vary_between_servers() {
         assert_eq!(text("", answer(16_400, &[1])), text("", answer(90_000, &[1])));
         assert_ne!(text("", answer(23, &[1])), text("", answer(26, &[1])));
         let is_masked = |type_oid, left, right| {
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_sign_of_a_nan_is_ignored() {
+    fn canonical_answer_ignores_the_sign_only_of_a_nan() {
         let scalar = |value: f32| binary("", answer(700, &[value.to_bits()]));
         let array = |value: f64| {
             let header = [1, 1, 701, 2, 1, -1, 8].map(i32::to_be_bytes);
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_masked_only_for_catalog_indexes() {
+    fn canonical_answer_masks_unique_violation_keys_only_for_catalog_indexes() {
         let detail = |index: &str| {
             let error = Diagnostic {
                 code: UNIQUE_VIOLATION.to_owned(),

@@ -21,9 +21,9 @@ pub enum Kind {
     Notice,
     Sqlstate,
     Position,
-    /// Rows in binary format.
+    /// The rows differ when they are fetched in binary format.
     Binary,
-    /// Text of an error or of a notice, its detail or its hint.
+    /// The message, detail or hint text of an error or a notice differs.
     Message,
 }
 
@@ -80,7 +80,8 @@ pub fn compare(sql: &str, postgres: &Outcome, quorate: &Outcome) -> Vec<Differen
         });
         let [postgres, quorate] = texts;
         let only_errors = left.tags.is_empty() != right.tags.is_empty();
-        // If only one server failed, `compare_errors` reports that as an SQLSTATE difference.
+        // Do not report different command tags if only one server failed: `compare_errors` reports
+        // that case as an SQLSTATE difference.
         if !only_errors || left.error.is_some() == right.error.is_some() {
             found.push(difference(Kind::Tag, postgres, quorate));
         }
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn user_oids_are_ignored_and_message_text_is_its_own_kind() {
+    fn answer_comparison_ignores_user_oids_and_reports_message_text_separately() {
         let with_oid = |oid| {
             let mut outcome = answer(&[]);
             if let Ok(answer) = &mut outcome {

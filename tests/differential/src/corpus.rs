@@ -34,18 +34,20 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Whether the statement can run a second time, for its binary format.
+    /// Whether the statement can safely be executed a second time, to fetch its rows in binary
+    /// format.
     pub fn is_repeatable(&self) -> bool {
         let sql = self.sql.to_ascii_lowercase();
         let reads =
             ["select", "values", "table", "with", "("].iter().any(|word| sql.starts_with(word));
-        // Only the simple protocol accepts several statements in one string.
+        // `;` is in the list because the repetition uses the extended protocol, which does not
+        // accept several statements in one string.
         let writes = ["nextval", "setval", "insert", "update ", "delete", "merge", " into ", ";"];
         reads && !self.flags.is_text_only && !writes.iter().any(|word| sql.contains(word))
     }
 }
 
-/// A file of an area.
+/// One SQL file of the corpus. Its `area` is the folder that contains it.
 #[derive(Debug)]
 pub struct Script {
     pub area: String,
@@ -182,7 +184,7 @@ fn expand(sql: &str, lists: &[(String, Vec<String>)]) -> Vec<String> {
     all
 }
 
-/// Whether no quote, comment or function body is open at the end.
+/// Whether `sql` ends outside of any quoted text, comment or function body.
 fn is_complete(sql: &str) -> bool {
     let mut rest = sql;
     while let Some(first) = rest.chars().next() {
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn value_lists_expand_to_all_combinations() {
+    fn corpus_value_lists_expand_to_all_combinations() {
         let text = "--! let a = 1 // 2\n--! let b = x // y\nselect @a@;\nselect @a@ @b@;\n";
         let found = statements(text);
         assert_eq!(
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_end_outside_of_quotes() {
+    fn corpus_statements_end_only_outside_of_quotes() {
         let text = "select 'a;\nb';\n-- no;\ncreate function f() as $x$ begin;\nend; $x$;\n";
         assert_eq!(
             statements(text),

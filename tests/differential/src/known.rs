@@ -1,7 +1,8 @@
-//! The known differences, each with its reason, and the recorded pass rates.
+//! The known differences from PostgreSQL, each with its reason, and the recorded pass rates.
 //!
-//! `tests/differential/known.toml` lists the differences and `tests/differential/rates.toml` the
-//! rates. An entry that no longer matches anything is an error, so fixed differences get removed.
+//! `tests/differential/known.toml` lists the differences, and `tests/differential/rates.toml` lists
+//! the rates. An entry that no longer matches anything is an error, so that entries for fixed
+//! differences get removed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,10 +21,10 @@ struct File {
 pub struct Known {
     /// A pattern for the statement, in which `*` matches any text.
     pub statement: String,
-    /// The areas it is expected in; empty means all.
+    /// The areas of the corpus in which this difference is expected. An empty list means all areas.
     #[serde(default)]
     pub areas: Vec<String>,
-    /// Kinds of difference that it explains; empty means all.
+    /// The kinds of difference that this entry explains. An empty list means all kinds.
     #[serde(default)]
     pub kinds: Vec<String>,
     pub reason: String,
@@ -46,7 +47,8 @@ pub fn read(folder: &Path) -> Result<Vec<Known>, String> {
     Ok(file.known)
 }
 
-/// The percentage of statements with equal answers, by area. It must not fall.
+/// The recorded pass rates: for each area of the corpus, the percentage of statements with equal
+/// answers on both servers. A later test must not fall below these rates.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Rates {
     #[serde(flatten)]
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pattern_star_matches_any_text() {
+    fn star_in_a_known_difference_pattern_matches_any_text() {
         assert!(matches("select 1", "SELECT  1"));
         assert!(!matches("select 1", "select 12"));
         assert!(matches("select *(x)*", "select f(x), 2"));

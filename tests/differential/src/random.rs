@@ -23,10 +23,10 @@ use super::servers::Servers;
 use super::side::Side;
 use super::wire::{Answer, Row};
 
-/// Rounds are short, so that replays are too.
+/// The number of queries in a round. It is small, so that replaying a failed round is quick.
 const QUERIES_PER_ROUND: u32 = 250;
-/// The percentage of checks that compare with PostgreSQL. The others use an oracle on Quorate
-/// alone.
+/// The percentage of checks that compare Quorate's result with PostgreSQL's. The other checks run
+/// only on Quorate, and verify the result with one of SQLancer's test oracles.
 const DIFFERENTIAL_PERCENT: u32 = 70;
 const NUMERIC_OID: u32 = 1_700;
 const INTERNAL_ERROR: &str = "XX000";
@@ -68,7 +68,8 @@ pub struct Options {
 struct Progress {
     next_round: AtomicU64,
     queries: AtomicU64,
-    /// Differential queries that PostgreSQL rejected. They check little, so there should be few.
+    /// The number of generated queries that PostgreSQL rejected. Such a query checks little, so
+    /// there should be few.
     refused: AtomicU64,
     findings: Mutex<Vec<String>>,
     /// The first error that stopped a job.

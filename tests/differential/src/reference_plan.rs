@@ -30,7 +30,7 @@ use super::wire::Row;
 const SCHEMA: &str = "reference_plan";
 const INTERNAL_ERROR: &str = "XX000";
 const QUERIES_PER_ROUND: u32 = 120;
-/// Queries between two changes of the planner's settings.
+/// The number of queries between two random changes of the planner's settings.
 const QUERIES_PER_SETTINGS: u32 = 15;
 /// Settings that are toggled at random, because tables this small would otherwise always get the
 /// same plans.
@@ -38,10 +38,11 @@ const METHODS: [&str; 4] =
     ["enable_seqscan", "enable_hashjoin", "enable_hashagg", "enable_material"];
 /// The generated timestamps include one in New York's daylight saving gap.
 const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
-/// A query that fails under the reference plan checks nothing. A higher share of such queries means
-/// that the generator is broken.
+/// The highest acceptable percentage of queries that fail under the reference plan. Such a query
+/// checks nothing, and a higher percentage means that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
-/// A run of at least this many rounds fails if one of the rules was never applied.
+/// A test of at least this many rounds fails if one of the targeted planner rules was never
+/// applied.
 const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]
@@ -158,8 +159,8 @@ impl Round<'_> {
         require(&mut self.reference, &session)?;
         self.unprinted_setup.push(session);
         self.take_steps(&schema.steps)?;
-        // SET alone would accept the name as a custom parameter on a server without reference
-        // plans.
+        // Run SHOW first, to check that the server has this setting. On a server without reference
+        // plans, SET alone would succeed and create a custom parameter.
         require(&mut self.reference, "show quorate.reference_plan")?;
         require(&mut self.reference, "set quorate.reference_plan = on")
     }
@@ -240,7 +241,7 @@ fn require(side: &mut Side, sql: &str) -> Result<(), String> {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Failure {
-    /// An ordinary SQL error.
+    /// The statement failed with an ordinary SQL error.
     Refused(String),
     /// An internal error or a lost connection, which no query should cause.
     Broken(String),
@@ -299,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdict_accepts_reference_plan_error_but_not_normal_plan_error() {
+    fn plan_comparison_accepts_reference_plan_error_but_not_normal_plan_error() {
         let (none, one): (Rows, Rows) = (Ok(Vec::new()), Ok(vec![vec![None]]));
         let refused: Rows = Err(Failure::Refused(String::new()));
         let broken: Rows = Err(Failure::Broken(String::new()));

@@ -18,7 +18,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Whether more differs than the text of a message.
+    /// Whether the answers differ in more than the text of a message.
     pub fn is_hard(&self) -> bool {
         self.differences.iter().any(|difference| difference.kind != Kind::Message)
     }
@@ -27,9 +27,9 @@ impl Finding {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
     pub statements: usize,
-    /// Statements that differ in more than text.
+    /// The number of statements whose answers differ in more than the text of a message.
     pub differing: usize,
-    /// The differing statements that `known.toml` lists.
+    /// The number of differing statements that `known.toml` lists as known differences.
     pub listed: usize,
     /// Statements that differ in the text of a message and in nothing else.
     pub texts: usize,

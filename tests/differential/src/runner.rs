@@ -25,11 +25,11 @@ const USER_OBJECTS: &str = "
         union all select tableoid, oid from pg_default_acl
     ) objects where oid >= 16384";
 
-/// PostgreSQL's answers.
+/// PostgreSQL's answers to the corpus, which Quorate's answers are compared with.
 pub struct Reference {
     /// The release, such as `16.14`.
     pub version: String,
-    /// By file and statement.
+    /// PostgreSQL's responses, indexed by corpus file and then by statement.
     pub responses: Vec<Vec<Response>>,
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn divide_assigns_each_file_once_and_balances_costs() {
+    fn corpus_files_are_each_assigned_to_one_server_with_balanced_costs() {
         assert_eq!(divide(&[1, 6, 2, 3], 2), [vec![1], vec![0, 2, 3]]);
         assert_eq!(divide(&[1, 6, 2, 3], 1), [vec![0, 1, 2, 3]]);
     }

@@ -22,7 +22,7 @@ use super::wire::{Address, Connection};
 /// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// One server of each kind.
+/// The two servers that are compared: one PostgreSQL and one Quorate.
 pub struct Servers {
     pub postgres: Instance,
     pub quorate: Instance,

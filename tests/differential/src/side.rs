@@ -27,8 +27,8 @@ impl Side {
             "set timezone = 'UTC'".to_owned(),
             "set datestyle = 'ISO, MDY'".to_owned(),
             "set intervalstyle = 'postgres'".to_owned(),
-            // PostgreSQL 16's Memoize omits parameters of some lateral subqueries from its cache
-            // key, and then loses rows.
+            // Turn off Memoize. In PostgreSQL 16 it omits parameters of some lateral subqueries
+            // from its cache key, and then loses rows.
             "set enable_memoize = off".to_owned(),
             "set statement_timeout = '30s'".to_owned(),
             format!("set search_path = {schema}"),
@@ -70,7 +70,7 @@ impl Side {
             // Errors are ignored: leftover objects do no harm, and the next run drops the schema
             // too.
             let _ = connection.simple("rollback", None);
-            // Temporary tables would otherwise outlive the connection for a moment.
+            // Drop temporary tables now. Otherwise they would outlive the connection for a moment.
             let _ = connection.simple("discard all", None);
             let _ = connection.simple(&format!("drop schema {} cascade", self.schema), None);
         }

@@ -20,7 +20,7 @@ impl Options {
             format!("--tiny-thresholds={seed}"),
             // No statement here reads the past, so old versions can be collected at once.
             "--version-retention=1s".to_owned(),
-            // A stall of the machine must not abort a transaction.
+            // Use long leases, so that a stall of the machine does not abort a transaction.
             "--large-commit-lease=1min".to_owned(),
             "--lock-lease=1min".to_owned(),
         ]

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_parts_are_optional() {
+    fn connection_url_parts_are_optional() {
         let address = Address::parse("postgresql://u@h:7/d?sslmode=disable").expect("well formed");
         assert_eq!((address.host.as_str(), address.port), ("h", 7));
         assert_eq!((address.user.as_str(), address.database.as_str()), ("u", "d"));

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 /// How long a server may take to stop after its signal, before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// A child process that receives the signal `stop` when this is dropped.
+/// A child process. Dropping this value sends it the signal `stop`.
 pub struct Server {
     child: Child,
     stop: Signal,
@@ -32,7 +32,7 @@ impl Server {
         self.child.id()
     }
 
-    /// `None` while the process runs.
+    /// The exit status of the process, or `None` while it is still running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_found_by_their_whole_name() {
+    fn passwd_lookup_matches_the_whole_user_name() {
         let users = "root:x:0:0::/root:/bin/sh\npostgres2:x:7:8::/:/bin/sh\npostgres:x:105:110::/:/bin/sh\n";
         assert_eq!(find_user(users, "postgres"), Some((105, 110)));
         assert_eq!(find_user(users, "nobody"), None);

@@ -93,7 +93,8 @@ async fn roles(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &named[..6]);
 }
 
-/// A switchover gives both clusters a history of two epochs.
+/// Writes the golden archive of a primary and its standby. It makes one switchover, so that both
+/// clusters have a history of two epochs.
 async fn standby(mut deployment: Deployment, archive: &str) {
     let [mut standby, mut primary] =
         ["standby", "primary"].map(|name| deployment.prepare(name, false, &[]));
@@ -134,7 +135,8 @@ async fn backup(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &[]);
 }
 
-/// Also packs the source, a clone and a restored cluster.
+/// Writes the golden archive of an encrypted backup. Besides the backup, it holds the data
+/// directories of the source, of a clone and of a restored cluster.
 async fn encrypted(mut deployment: Deployment, archive: &str) {
     std::fs::write(deployment.path("archive.key"), "0123456789abcdef".repeat(4)).expect("written");
     let access = ["--archive", ARCHIVE, "--archive-key-file", ARCHIVE_KEY];
@@ -156,7 +158,8 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &[("source", &source), ("clone", &forks[0]), ("restore", &forks[1])]);
 }
 
-/// Records the missing `.out` files. Existing ones are checked by running the tests on the release.
+/// Records the expected `.out` file of each golden script that has none yet. Existing files are not
+/// touched; running the tests on the release checks them.
 async fn record_answers(release: &str) {
     let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
     let [node] = deployment.open(["node"]);
@@ -201,7 +204,8 @@ async fn step(server: &Server, number: u32) -> String {
     rows(&client, "select now()").await.remove(0)
 }
 
-/// Step 1 has a named snapshot, and step 2 a recorded time.
+/// Writes the first two steps of test data, and creates a restore point for each: a named snapshot
+/// after step 1, and a recorded time after step 2.
 async fn first_steps(deployment: &mut Deployment, source: &Server) {
     step(source, 1).await;
     deployment.run(source, &["backup", "create", "named"]);

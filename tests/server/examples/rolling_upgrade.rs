@@ -110,8 +110,8 @@ impl Cluster {
 
     /// Restarts a node with the `old` binary, or with the one under test if that is `None`.
     async fn restart(&mut self, index: usize, old: Option<&Path>) {
-        // This node's current clients have seen only restarts of other nodes, so they must have had
-        // no errors.
+        // Before restarting this node, check that its clients have had no errors. So far they have
+        // seen only restarts of other nodes.
         let unharmed = self.replace_load(index).await;
         self.transfers.extend(unharmed.end_without_errors().await);
         let (server, begun) = (&mut self.servers[index], Instant::now());
@@ -129,7 +129,8 @@ impl Cluster {
         std::mem::replace(&mut self.loads[index], load)
     }
 
-    /// Every node must work with what the others have written, whichever binary they run.
+    /// Runs DDL, and uses a sequence and an advisory lock, on each node in turn. Every node must
+    /// work with what the others have written, whichever binary they run.
     async fn exercise(&mut self) {
         for (index, server) in self.servers.iter().enumerate() {
             self.migrations += 1;

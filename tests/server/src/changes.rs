@@ -10,7 +10,8 @@ use crate::server::Server;
 use crate::wait::poll_async;
 use crate::writers::{Model, WriteStats, Writers};
 
-/// Attempts per change, which can fail with 40001 because of other DDL.
+/// How often a schema change is attempted. An attempt can fail with 40001 because of concurrent
+/// DDL.
 const TRIES: usize = 5;
 const JOB_LIMIT: Duration = Duration::from_secs(900);
 /// Commits that the writers must make before a change, and again after it.
@@ -75,7 +76,7 @@ pub struct Outcome {
     pub wrong: Vec<String>,
 }
 
-/// The state of a change after its node was killed and restarted.
+/// What became of a schema change after its node was killed and restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterKill {
     /// The change was acknowledged before the kill.

@@ -34,7 +34,7 @@ pub fn run_with(directory: &Path, arguments: &[&str], environment: &[(&str, &str
     }
 }
 
-/// The report of a `quorate check --json` that ran to its end.
+/// Runs `quorate check --json`, asserts that the check itself completed, and returns its report.
 pub fn check(server: &Server, arguments: &[&str]) -> Value {
     let finished = run(&server.data_directory(), &[&["check", "--json"], arguments].concat());
     let report: Value = serde_json::from_str(&finished.stdout).unwrap_or_default();

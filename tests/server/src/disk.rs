@@ -22,7 +22,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// `None` without the right to mount.
+    /// Mounts a tmpfs of this size. Returns `None` if the process lacks the right to mount.
     pub fn mount(mebibytes: u32) -> Option<Disk> {
         let folder = TempDir::new().expect("a temporary directory");
         let size = format!("size={mebibytes}m");

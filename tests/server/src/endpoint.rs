@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::server::{Server, free_address, program};
 
-/// Killed when dropped.
+/// A running `quorate endpoint` process, which is killed when this is dropped.
 pub struct Endpoint {
     process: Child,
     writer: SocketAddr,
@@ -33,7 +33,7 @@ impl Endpoint {
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        // Fails only if it has ended already.
+        // The kill fails only if the process has already exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

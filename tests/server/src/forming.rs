@@ -8,8 +8,8 @@ use crate::wait::poll;
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 
-/// For tests that need no election and no expiry of a lock: a stall of up to ten seconds then
-/// causes neither.
+/// Lengthens the election timeout and the lock leases, so that a machine stall of up to ten seconds
+/// causes no election and no lock expiry. For tests that need neither.
 pub fn stall_tolerant(options: Options) -> Options {
     options.with(&[
         "--min-election-timeout=1min",
@@ -24,8 +24,8 @@ pub fn nodes(count: usize, options: &Options) -> Vec<Server> {
     nodes_of(vec![options.clone(); count], None)
 }
 
-/// Like [`nodes`], with options for each node. The others join the first at `founder_address`, by
-/// default its own.
+/// Like [`nodes`], with separate options for each node. The other nodes join the first node at
+/// `founder_address`, which defaults to the address that it listens on.
 pub fn nodes_of(each: Vec<Options>, founder_address: Option<SocketAddr>) -> Vec<Server> {
     let count = each.len();
     let mut servers: Vec<Server> = Vec::new();

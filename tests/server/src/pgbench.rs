@@ -40,7 +40,8 @@ END;
 pub struct Run {
     id: u64,
     pub acknowledged: u64,
-    /// If set, each client may have committed one transaction that was not acknowledged.
+    /// Whether pgbench was aborted. If so, each of its clients may have committed one transaction
+    /// that was not acknowledged.
     was_aborted: bool,
 }
 

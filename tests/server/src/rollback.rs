@@ -13,8 +13,8 @@ use crate::connect::{connect, rows};
 pub fn snapshot(server: &Server) -> PathBuf {
     let copy = server.data_directory().with_extension("snapshot");
     server.signal(Signal::STOP);
-    // A thread may finish a system call after the signal is sent, and remove a file that is being
-    // copied.
+    // Try the copy up to three times. A thread of the node may finish a system call after SIGSTOP
+    // is sent, and remove a file that is being copied.
     let is_copied = (0..3).any(|_| {
         let _ = std::fs::remove_dir_all(&copy);
         let copied = Command::new("cp").arg("-a").arg(server.data_directory()).arg(&copy).status();

@@ -34,7 +34,7 @@ pub enum Protocol {
 #[derive(Clone, Copy, Debug)]
 pub struct Script {
     pub name: &'static str,
-    /// Run by one session before the steps, one statement a line.
+    /// Statements that one session runs before the steps, one per line.
     pub setup: &'static str,
     pub steps: &'static str,
 }
@@ -81,7 +81,7 @@ async fn run(server: &Server, script: &Script, protocol: Protocol) -> Vec<String
             found.push(format!("`{}` {deviation}", step.trim()));
         }
         if matches!(outcome, Outcome::Blocked) {
-            // Later steps would block too.
+            // Stop the script at a blocked step, because the later steps would block too.
             break;
         }
     }
@@ -147,7 +147,7 @@ async fn extended(client: &Client, sql: &str) -> Result<(Vec<String>, u64), Erro
     let mut rows = Vec::new();
     while let Some(row) = stream.next().await {
         let row = row?;
-        // The scripts' columns are int4, or counts of them.
+        // A column in a test script is either an int4, or an int8 such as a count.
         let value = match row.try_get::<_, Option<i32>>(0) {
             Ok(value) => value.map(i64::from),
             Err(_) => row.try_get::<_, Option<i64>>(0)?,

@@ -17,10 +17,12 @@ use crate::namespace::Namespace;
 pub use crate::ports::free_address;
 use crate::wait::poll;
 
-/// A first start generates keys and a catalog, and the machine may be busy with other tests.
+/// How long a node may take to become ready. The limit is generous, because a first start generates
+/// keys and a catalog, and the machine may be busy with other tests.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Another process can take a port between the check that it is free and the node's bind.
+/// How often the start of a node is attempted. A start fails if another process takes one of its
+/// ports between the check that the port is free and the node's bind.
 const START_TRIES: usize = 5;
 const EXIT_PORT_IN_USE: i32 = 5;
 
@@ -34,7 +36,8 @@ pub struct Options {
     pub folder: Option<PathBuf>,
     /// The node-to-node address; by default a free loopback port.
     pub node: Option<SocketAddr>,
-    /// The network namespace to run in, where the node listens on the host of `node`.
+    /// The network namespace in which the node runs. The node then listens on the IP address of
+    /// `node`.
     pub namespace: Option<Namespace>,
     /// A binary to run instead of the one under test.
     pub program: Option<PathBuf>,
@@ -76,7 +79,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// A node without a data directory that does not run yet. [`Server::restart`] starts it.
+    /// Describes a node without starting it or creating its data directory. [`Server::restart`]
+    /// starts it.
     pub fn prepare(options: Options) -> Server {
         let directory = match &options.folder {
             Some(folder) => TempDir::new_in(folder),
@@ -97,7 +101,8 @@ impl Server {
         server
     }
 
-    /// Whether this has no child process, as for the server that `QUORATE_TEST_URL` names.
+    /// Whether there is no child process, as is the case for the external server that
+    /// `QUORATE_TEST_URL` names.
     pub fn is_external(&self) -> bool {
         self.process.is_none()
     }
@@ -157,7 +162,7 @@ impl Server {
             command.args(["--adjudicators", &number.to_string()]);
         }
         command.args(&self.options.more);
-        // Lets a developer rerun the whole suite with extra node options.
+        // `TESTS_NODE_OPTIONS` lets a developer rerun the whole suite with extra node options.
         if let Ok(more) = std::env::var("TESTS_NODE_OPTIONS") {
             command.args(more.split_whitespace());
         }
@@ -237,7 +242,7 @@ impl Server {
     /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // Fails only if the process has already exited.
+            // The kill fails only if the process has already exited.
             let _ = process.kill();
             process.wait().expect("our own child can be waited for");
         }
@@ -313,7 +318,7 @@ impl Drop for Server {
             let log = self.log();
             let shown = log.len().saturating_sub(4_000);
             let shown = (shown..log.len()).find(|at| log.is_char_boundary(*at)).unwrap_or(0);
-            // The test harness captures this and shows it with the failure.
+            // The test harness captures stdout and shows it with the test's failure.
             println!("the node's log ends with:\n{}", &log[shown..]);
         }
     }
@@ -372,7 +377,7 @@ fn build() -> PathBuf {
     program.expect("cargo says where the program is")
 }
 
-/// A small HTTP/1.1 GET: status and body.
+/// Sends a minimal HTTP/1.1 GET request, and returns the response's status code and body.
 pub fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     let limit = Duration::from_secs(5);
     let mut stream = TcpStream::connect_timeout(&address, limit)?;

@@ -16,7 +16,8 @@ fn test_name() -> String {
     test.to_owned()
 }
 
-/// The folder of an item of `tests/setup`, which installs it on first use.
+/// Returns the folder of a program that the script `tests/setup` provides. The script installs the
+/// program on first use.
 pub fn folder_of(item: &str) -> PathBuf {
     let test = test_name();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../setup");
@@ -25,8 +26,8 @@ pub fn folder_of(item: &str) -> PathBuf {
     String::from_utf8_lossy(&found.stdout).trim().into()
 }
 
-/// Runs the body of a test as root. For another user it runs the calling test again in a user and
-/// mount namespace.
+/// Runs the body of a test as root. If the process is not root, it runs the calling test again as
+/// root of a new user and mount namespace.
 pub fn as_root(body: impl FnOnce()) {
     let test = test_name();
     if rustix::process::geteuid().is_root() {

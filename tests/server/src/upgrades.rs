@@ -81,7 +81,7 @@ pub struct Detached(pub PathBuf);
 impl Detached {
     pub fn kill(&self) {
         if let Some(pid) = process_of(&self.0).and_then(Pid::from_raw) {
-            // It may have exited meanwhile.
+            // Ignore errors, because the process may already have exited.
             let _ = kill_process(pid, Signal::KILL);
             poll(LIMIT, || process_of(&self.0).is_none().then_some(()));
         }

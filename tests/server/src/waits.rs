@@ -33,7 +33,7 @@ struct Session {
     running: Option<JoinHandle<Outcome>>,
 }
 
-/// Runs all cases and returns the first deviation of each.
+/// Runs all test cases, and describes the first unexpected result of each case that has one.
 pub async fn deviations(
     servers: &[Server],
     cases: &'static str,

@@ -171,7 +171,8 @@ impl Wire {
         self.until('Z')
     }
 
-    /// Reads like [`Wire::until_ready`] but keeps no rows; returns their number too.
+    /// Reads like [`Wire::until_ready`], but discards the rows. Returns the number of rows and the
+    /// other messages.
     pub fn drain(&mut self) -> (usize, Vec<Message>) {
         let mut rows = 0;
         let mut messages = Vec::new();
@@ -195,12 +196,12 @@ impl Wire {
         self.until_ready()
     }
 
-    /// A simple query.
+    /// Sends a simple query, and returns the server's messages up to ReadyForQuery.
     pub fn query(&mut self, sql: &str) -> Vec<Message> {
         self.exchange(&[frontend::query(sql)])
     }
 
-    /// A simple query that must succeed.
+    /// Runs a simple query and returns the server's messages. Panics if the query fails.
     pub fn run(&mut self, sql: &str) -> Vec<Message> {
         let messages = self.query(sql);
         let shown: Vec<_> =
@@ -307,7 +308,7 @@ pub mod frontend {
         bind_as(portal, statement, &[], &parameters, &[])
     }
 
-    /// `kind` is `S` for a statement, `P` for a portal.
+    /// Encodes a Describe message. `kind` is `S` for a statement, or `P` for a portal.
     pub fn describe(kind: char, name: &str) -> Vec<u8> {
         encoder::describe(byte(kind), name).expect(ENCODABLE)
     }

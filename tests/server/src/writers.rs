@@ -29,7 +29,8 @@ const FILL_BATCH_ROWS: i64 = 50_000;
 pub struct Model {
     /// The table started with the ids `0..=rows`.
     rows: i64,
-    /// The value of `n` for each row written since, or `None` if it was deleted.
+    /// The value of column `n` for each row that was written after the initial load, or `None` if
+    /// the row was deleted.
     changed: HashMap<i64, Option<i64>>,
     /// Rows whose last write has an unknown outcome.
     in_doubt: BTreeSet<i64>,
@@ -43,7 +44,7 @@ pub struct WriteStats {
     pub commits: u64,
     /// Statements that failed with 40001.
     pub conflicts: u64,
-    /// All other errors.
+    /// The errors other than 40001.
     pub errors: Vec<String>,
     /// The longest interval without an acknowledged commit.
     pub longest_gap: Duration,

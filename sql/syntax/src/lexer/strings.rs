@@ -95,8 +95,9 @@ pub fn quoted<'a>(
     Ok(Token { kind, keyword: None, text, start: start as u32, end: scanner.position as u32 })
 }
 
-/// A string continues if white space with a newline and another quote follow its closing quote.
-/// Returns the offset after that quote.
+/// Checks whether a string literal continues after its closing quote, that is, whether white space
+/// with a newline and then another quote follow. If so, returns the offset after that opening
+/// quote.
 fn continuation(scanner: &Scanner<'_>, mut position: usize) -> Option<usize> {
     let mut newline = false;
     loop {
@@ -119,7 +120,7 @@ fn continuation(scanner: &Scanner<'_>, mut position: usize) -> Option<usize> {
     }
 }
 
-/// `"name"` or `U&"name"`.
+/// Scans a quoted identifier: `"name"` or `U&"name"`.
 pub fn quoted_identifier<'a>(
     scanner: &mut Scanner<'a>,
     start: usize,
@@ -302,7 +303,8 @@ fn unescape(scanner: &Scanner<'_>, raw: &str, start: usize) -> Result<String, Sy
     validate_utf8(scanner, output, start)
 }
 
-/// Escapes can produce any byte, so the result of unescaping must be validated again.
+/// Checks that an unescaped string is valid UTF-8. Escapes can produce any byte, so validating the
+/// source text is not enough.
 fn validate_utf8(
     scanner: &Scanner<'_>,
     output: Vec<u8>,

@@ -14,7 +14,7 @@ fn values(source: &str) -> Vec<String> {
 }
 
 #[test]
-fn operators_split_by_postgresql_rules() {
+fn lexer_splits_operators_as_postgresql_does() {
     for (source, expected) in [
         ("a!=-1", vec!["a", "!=-", "1"]),
         ("a<>-1", vec!["a", "<>", "-", "1"]),
@@ -83,7 +83,7 @@ fn long_non_decimal_integers_are_exact() {
 }
 
 #[test]
-fn non_decimal_integer_beyond_numeric_is_an_error() {
+fn non_decimal_literal_too_large_for_numeric_is_an_error() {
     for (prefix, zeros) in [("0x", 108_853), ("0o", 145_138), ("0b", 435_412)] {
         let source = format!("select {prefix}1{}", "0".repeat(zeros));
         let error = tokenize(&source).error.expect(prefix);
@@ -95,7 +95,7 @@ fn non_decimal_integer_beyond_numeric_is_an_error() {
 }
 
 #[test]
-fn errors_have_postgresql_texts() {
+fn lexer_errors_have_postgresql_messages() {
     for (source, message, position) in [
         ("select 'abc", "unterminated quoted string at or near \"'abc\"", 8),
         ("select \"abc", "unterminated quoted identifier at or near \"\"abc\"", 8),

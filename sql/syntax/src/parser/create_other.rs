@@ -145,7 +145,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `[mode] [name] type [DEFAULT value]`, or `name mode type`.
+    /// Parses a function parameter: `[mode] [name] type [DEFAULT value]`, or `name mode type`.
     pub fn function_parameter(&mut self) -> Parse<FunctionParameter> {
         let mut mode = self.parameter_mode();
         let ends = |parser: &Self, ahead: usize| {
@@ -491,7 +491,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `name [=] value` of CREATE and ALTER DATABASE.
+    /// Parses the `name [=] value` options of CREATE DATABASE and ALTER DATABASE.
     pub fn database_options(&mut self) -> Parse<Vec<OptionItem>> {
         let mut options = Vec::new();
         loop {
@@ -634,7 +634,7 @@ impl Parser<'_> {
         Ok(Statement::CreateDefinition(definition))
     }
 
-    /// `(*)`, `(types)`, `(types ORDER BY types)`.
+    /// Parses an aggregate's argument list: `(*)`, `(types)` or `(types ORDER BY types)`.
     pub fn aggregate_arguments(&mut self) -> Parse<(Vec<FunctionParameter>, AggregateArguments)> {
         self.expect_symbol("(")?;
         if self.accept_symbol("*") {

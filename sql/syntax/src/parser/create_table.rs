@@ -155,7 +155,7 @@ impl Parser<'_> {
         Ok(Statement::CreateTableAs(Box::new(table)))
     }
 
-    /// `WITH [NO] DATA`; true if absent.
+    /// Parses an optional `WITH [NO] DATA`. Returns `false` only for `WITH NO DATA`.
     pub fn with_data(&mut self) -> Parse<bool> {
         if !self.accept("with") {
             return Ok(true);
@@ -308,7 +308,7 @@ impl Parser<'_> {
         Ok(Some(constraint))
     }
 
-    /// `ALWAYS AS ...` or `BY DEFAULT AS IDENTITY` after GENERATED.
+    /// Parses `ALWAYS AS ...` or `BY DEFAULT AS IDENTITY`, which follow GENERATED.
     fn generated(&mut self) -> Parse<ConstraintKind> {
         let always = self.generated_when()?;
         self.expect("as")?;
@@ -478,7 +478,8 @@ impl Parser<'_> {
         })
     }
 
-    /// `DEFERRABLE`, `INITIALLY DEFERRED`, `NOT VALID`, `NO INHERIT`, `NOT ENFORCED`.
+    /// Parses the attributes that may follow a constraint: `DEFERRABLE`, `INITIALLY DEFERRED`, `NOT
+    /// VALID`, `NO INHERIT` and `NOT ENFORCED`.
     pub fn constraint_attributes(&mut self, constraint: &mut Constraint) -> Parse<()> {
         let mut not_deferrable = false;
         loop {

@@ -122,7 +122,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `f` or `f(types)`.
+    /// Parses a reference to a function or procedure: `f` or `f(types)`.
     pub fn routine_reference(&mut self) -> Parse<ObjectReference> {
         let name = self.function_name()?;
         let arguments = if self.at_symbol("(") { Some(self.function_parameters()?) } else { None };
@@ -209,7 +209,7 @@ impl Parser<'_> {
     }
 }
 
-/// A syntax error at an earlier token.
+/// The location of an already consumed token at which to report a syntax error.
 struct SyntaxAt(Location);
 
 impl SyntaxAt {

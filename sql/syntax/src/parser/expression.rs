@@ -8,12 +8,13 @@ use crate::lexer::TokenKind;
 /// The contents of a pair of parentheses in an expression.
 pub enum Contents {
     Query(Query),
-    /// At least one expression.
+    /// A list of one or more expressions.
     List(Vec<Expr>),
 }
 
 impl Parser<'_> {
-    /// PostgreSQL's c_expr.
+    /// Parses a primary expression, such as a constant, a column or a function call (`c_expr` in
+    /// PostgreSQL's grammar).
     pub fn primary(&mut self) -> Parse<Expr> {
         let location = self.location();
         match self.kind() {
@@ -109,7 +110,8 @@ impl Parser<'_> {
         Ok(Contents::List(list))
     }
 
-    /// `[index]`, `[a:b]`, `.field`, `.*` after an operand.
+    /// Parses any subscripts and field selections after an operand: `[index]`, `[a:b]`, `.field`
+    /// and `.*`.
     pub fn indirection(&mut self, base: Expr) -> Parse<Expr> {
         let steps = self.indirection_steps()?;
         if steps.is_empty() {
@@ -215,7 +217,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Expressions up to and including `)`, possibly none.
+    /// Parses zero or more comma-separated expressions, and the closing `)`.
     fn list_until_close(&mut self) -> Parse<Vec<Expr>> {
         if self.accept_symbol(")") {
             return Ok(Vec::new());
@@ -317,7 +319,8 @@ impl Parser<'_> {
         Ok(Expr::TypeCast(Box::new(TypeCast { expr, type_name, location })))
     }
 
-    /// A column reference, a function call, or `type 'text'`.
+    /// Parses an operand that starts with a name: a column reference, a function call, or a typed
+    /// literal `type 'text'`.
     pub fn name_primary(&mut self) -> Parse<Expr> {
         let location = self.location();
         let may_be_column = self.is_column_name(0);

@@ -262,7 +262,8 @@ impl Parser<'_> {
         Ok(inside)
     }
 
-    /// `[AS] name [(columns)]`, but not `AS OF SYSTEM TIME`.
+    /// Parses an optional alias, `[AS] name [(columns)]`. `AS OF SYSTEM TIME` is not taken as an
+    /// alias.
     pub fn optional_alias(&mut self) -> Parse<Option<Alias>> {
         if self.at_words(&["as", "of", "system", "time"]) {
             return Ok(None);

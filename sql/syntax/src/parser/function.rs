@@ -62,7 +62,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `WITHIN GROUP`, `FILTER`, `OVER`.
+    /// Parses the optional `WITHIN GROUP`, `FILTER` and `OVER` clauses after a function call.
     fn call_suffix(&mut self, call: &mut FunctionCall) -> Parse<()> {
         if self.at_words(&["within", "group"]) {
             let location = self.location();
@@ -107,7 +107,7 @@ impl Parser<'_> {
         Ok((filter, over))
     }
 
-    /// `( [base] [PARTITION BY ...] [ORDER BY ...] [frame] )`.
+    /// Parses a window definition: `( [base] [PARTITION BY ...] [ORDER BY ...] [frame] )`.
     pub fn window_definition(&mut self) -> Parse<WindowDefinition> {
         let location = self.location();
         self.expect_symbol("(")?;
@@ -290,7 +290,7 @@ impl Parser<'_> {
             _ => return Ok(None),
         };
         let expr = parse(self)?;
-        // FILTER and OVER are not parsed after these functions.
+        // Unlike an ordinary call, a function with special syntax takes no FILTER or OVER clause.
         Ok(Some(expr))
     }
 

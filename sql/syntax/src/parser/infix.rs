@@ -50,12 +50,13 @@ pub fn operator_precedence(operator: &str) -> u8 {
 }
 
 impl Parser<'_> {
-    /// PostgreSQL's a_expr.
+    /// Parses a general expression (`a_expr` in PostgreSQL's grammar).
     pub fn expression(&mut self) -> Parse<Expr> {
         self.climb(0, Grammar::Full)
     }
 
-    /// PostgreSQL's b_expr.
+    /// Parses a restricted expression, which has no AND, IN, LIKE and similar operators at its top
+    /// level (`b_expr` in PostgreSQL's grammar).
     pub fn restricted_expression(&mut self) -> Parse<Expr> {
         self.climb(0, Grammar::Restricted)
     }
@@ -118,8 +119,9 @@ impl Parser<'_> {
                 self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // Only operator chains are cloned in a loop. Other nodes are cloned recursively, so
-            // their chains get a lower limit.
+            // Count other kinds of nodes more heavily towards the chain limit. Cloning the syntax
+            // tree handles a chain of operators in a loop, but recurses for other nodes, so their
+            // chains must be shorter.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }
@@ -170,7 +172,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The right operand of a non-associative operator.
+    /// Parses the right operand of a non-associative operator.
     fn right_operand(&mut self, precedence: u8, grammar: Grammar) -> Parse<Expr> {
         let right = self.climb(precedence + 1, grammar)?;
         // Reject a second operator of the same precedence, as in `a = b = c`. `infix_precedence`
@@ -251,7 +253,7 @@ impl Parser<'_> {
         Ok(operator(schema, name, Some(left), right, location))
     }
 
-    /// `OPERATOR(s.op)`.
+    /// Parses `OPERATOR(schema.op)`, and returns the qualifier and the operator.
     pub fn qualified_operator(&mut self) -> Parse<(Vec<String>, String)> {
         self.expect("operator")?;
         let mut name = self.parenthesized(Self::any_operator)?.parts;
@@ -346,7 +348,7 @@ impl Parser<'_> {
         Ok(sql_call("overlaps", left.into_iter().chain(right).collect(), location))
     }
 
-    /// `[NOT] BETWEEN`, `IN`, `LIKE`, `ILIKE`, `SIMILAR TO`.
+    /// Parses `[NOT] BETWEEN`, `IN`, `LIKE`, `ILIKE` or `SIMILAR TO`, whose left operand is `expr`.
     fn membership(&mut self, expr: Expr, grammar: Grammar) -> Parse<Expr> {
         let location = self.location();
         let negated = self.accept("not");

@@ -96,8 +96,8 @@ impl Parser<'_> {
         Ok(SelectItem { expr, alias, location })
     }
 
-    /// `JSON_OBJECT`, `JSON_ARRAY` and their aggregates. `json_object(a, b)` with commas only is
-    /// the plain function of that name.
+    /// Parses `JSON_OBJECT`, `JSON_ARRAY` or one of their aggregates. `json_object(a, b)`, whose
+    /// arguments are separated only by commas, is a call of the ordinary function of that name.
     pub fn json_function(&mut self, word: &str) -> Parse<Expr> {
         let location = self.location();
         self.skip(2);
@@ -159,7 +159,8 @@ impl Parser<'_> {
         Ok(Expr::Json(Box::new(json)))
     }
 
-    /// `[FORMAT JSON [ENCODING name]]`.
+    /// Parses an optional `FORMAT JSON [ENCODING name]`. Returns whether it was present, and the
+    /// encoding.
     fn json_format(&mut self) -> Parse<(bool, Option<String>)> {
         let is_given = self.accept_words(&["format", "json"]);
         Ok((

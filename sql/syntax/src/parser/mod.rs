@@ -41,7 +41,8 @@ const STACK_SEGMENT_BYTES: usize = 2 << 20;
 /// ...`).
 pub const MAX_CHAIN: u32 = 2_000;
 
-/// The maximum height of a tree in which chains are nested in each other.
+/// The maximum height of the syntax tree. It limits left-deep chains, such as `1 + 1 + ...`, that
+/// are nested inside each other.
 const MAX_HEIGHT: u32 = 10_000;
 
 pub struct Parser<'a> {
@@ -71,7 +72,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    // Lookahead.
+    // Methods that look at tokens without consuming them.
 
     pub fn token_at(&self, ahead: usize) -> &Token<'a> {
         let last = self.tokens.len() - 1;
@@ -118,7 +119,7 @@ impl<'a> Parser<'a> {
         self.symbol_ahead(0, symbol)
     }
 
-    // Consuming tokens.
+    // Methods that consume tokens.
 
     pub fn advance(&mut self) -> Token<'a> {
         limits::check();
@@ -210,7 +211,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    // Errors and recursion limits.
+    // Methods for errors and recursion limits.
 
     pub fn error_at(
         &self,
@@ -286,7 +287,8 @@ impl<'a> Parser<'a> {
         self.depth -= 1;
     }
 
-    /// Counts one more term of a left-deep chain.
+    /// Counts one more operand of a left-deep chain such as `a + b + c`, and fails if the chain or
+    /// the syntax tree exceeds its limit.
     pub fn extend_chain(&mut self, chain: &mut u32) -> Parse<()> {
         *chain += 1;
         self.height += 1;

@@ -42,7 +42,7 @@ impl<'a> Parser<'a> {
             || token.keyword.is_some_and(|keyword| keyword.bare_label)
     }
 
-    /// PostgreSQL's ColId.
+    /// Parses a word that may name a column or table (`ColId` in PostgreSQL's grammar).
     pub fn column_name(&mut self) -> Parse<String> {
         if self.is_column_name(0) { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
@@ -51,17 +51,19 @@ impl<'a> Parser<'a> {
         self.advance().text.into_owned()
     }
 
-    /// PostgreSQL's type_function_name.
+    /// Parses a word that may name a type or function (`type_function_name` in PostgreSQL's
+    /// grammar).
     pub fn type_or_function_name(&mut self) -> Parse<String> {
         if self.is_type_or_function_name(0) { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
 
-    /// PostgreSQL's ColLabel: any word.
+    /// Parses any word, including a reserved keyword (`ColLabel` in PostgreSQL's grammar).
     pub fn label(&mut self) -> Parse<String> {
         if self.is_label(0) { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
 
-    /// PostgreSQL's NonReservedWord.
+    /// Parses what PostgreSQL's grammar calls a NonReservedWord: an identifier, or a keyword that
+    /// is not reserved.
     pub fn nonreserved_word(&mut self) -> Parse<String> {
         if self.is_nonreserved() { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
@@ -75,7 +77,8 @@ impl<'a> Parser<'a> {
         Ok(Identifier { name: self.column_name()?, location })
     }
 
-    /// Dotted name; parts after the first may be any word.
+    /// Parses a dotted name. The parts after the first may be any word, including reserved
+    /// keywords.
     pub fn object_name(&mut self) -> Parse<ObjectName> {
         let location = self.location();
         let mut parts = vec![self.column_name()?];
@@ -96,7 +99,7 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
-    /// A function's name: a type_function_name, or a dotted name.
+    /// Parses a function's name: a dotted name, or a single word that may name a function.
     pub fn function_name(&mut self) -> Parse<ObjectName> {
         if self.symbol_ahead(1, ".") {
             return self.object_name();
@@ -118,7 +121,7 @@ impl<'a> Parser<'a> {
         if self.at_symbol("(") { self.column_names() } else { Ok(Vec::new()) }
     }
 
-    /// `[ONLY] t [*]`, `ONLY (t)`.
+    /// Parses a table reference with its inheritance option: `[ONLY] t [*]` or `ONLY (t)`.
     pub fn relation(&mut self) -> Parse<RelationName> {
         if self.accept("only") {
             let name = if self.at_symbol("(") {
@@ -190,7 +193,7 @@ impl<'a> Parser<'a> {
         Ok(if negative { -value } else { value })
     }
 
-    /// Any number with optional sign, as text.
+    /// Parses a number with an optional sign, and returns it as text.
     pub fn number(&mut self) -> Parse<String> {
         let negative = self.accept_symbol("-");
         if !negative {
@@ -239,12 +242,12 @@ impl<'a> Parser<'a> {
         Ok(ObjectName { parts, location })
     }
 
-    /// `(name [= value], ...)`: storage parameters and definitions.
+    /// Parses a list of storage parameters or definitions: `(name [= value], ...)`.
     pub fn definition_list(&mut self) -> Parse<Vec<OptionItem>> {
         self.parenthesized_list(Self::definition_item)
     }
 
-    /// `name [= value]` with an optional namespace.
+    /// Parses an option of the form `[namespace.]name [= value]`.
     pub fn definition_item(&mut self) -> Parse<OptionItem> {
         let location = self.location();
         let mut name = self.label()?;
@@ -284,7 +287,7 @@ impl<'a> Parser<'a> {
         Ok(OptionValue::Type(self.function_type()?))
     }
 
-    /// `(name [value], ...)` of EXPLAIN, COPY, VACUUM, REINDEX.
+    /// Parses the option list `(name [value], ...)` of EXPLAIN, COPY, VACUUM or REINDEX.
     pub fn utility_options(&mut self) -> Parse<Vec<OptionItem>> {
         self.parenthesized_list(|parser| {
             let location = parser.location();

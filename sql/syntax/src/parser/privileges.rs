@@ -247,7 +247,7 @@ impl Parser<'_> {
         Ok(Statement::AlterDefaultPrivileges(AlterDefaultPrivileges { roles, schemas, grant }))
     }
 
-    /// `AWS IAM GRANT role TO 'arn'`.
+    /// Parses Aurora DSQL's `AWS IAM GRANT role TO 'arn'`, or the corresponding REVOKE.
     pub fn iam_grant(&mut self) -> Parse<Statement> {
         if self.token_at(1).text != "iam" {
             return Err(self.unexpected());

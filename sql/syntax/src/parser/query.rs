@@ -34,7 +34,7 @@ impl Parser<'_> {
         self.query_clauses(None, body, location)
     }
 
-    /// ORDER BY, LIMIT, OFFSET, FETCH and FOR after the body.
+    /// Parses the ORDER BY, LIMIT, OFFSET, FETCH and FOR clauses that follow a query's body.
     fn query_clauses(
         &mut self,
         with: Option<With>,

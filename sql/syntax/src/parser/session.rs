@@ -55,7 +55,7 @@ impl Parser<'_> {
         Ok(!no)
     }
 
-    /// Zero or more modes, commas optional.
+    /// Parses zero or more transaction modes. The commas between them are optional.
     pub fn transaction_modes(&mut self) -> Parse<Vec<TransactionMode>> {
         let mut modes = Vec::new();
         loop {

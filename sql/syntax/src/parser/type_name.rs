@@ -5,7 +5,7 @@ use crate::ast::*;
 use crate::lexer::TokenKind;
 
 impl Parser<'_> {
-    /// PostgreSQL's Typename.
+    /// Parses a type name, including `SETOF` and array bounds (`Typename` in PostgreSQL's grammar).
     pub fn type_name(&mut self) -> Parse<TypeName> {
         let set_of = self.accept("setof");
         let mut type_name = self.simple_type(true)?;
@@ -35,7 +35,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// A type in a function's signature: also `t.c%TYPE`.
+    /// Parses a type in a function's signature, where `table.column%TYPE` is also allowed.
     pub fn function_type(&mut self) -> Parse<TypeName> {
         let set_of = self.at("setof");
         let ahead = usize::from(set_of);
@@ -248,6 +248,7 @@ impl Parser<'_> {
 }
 
 fn one() -> Expr {
-    // The implied length 1 does not appear in the text, so it has no location, as in PostgreSQL.
+    // The implied length of `char` or `bit` does not appear in the SQL text, so this literal has no
+    // location, as in PostgreSQL.
     Expr::Literal(Literal { value: LiteralValue::Integer(1), location: u32::MAX })
 }

@@ -16,13 +16,14 @@ const LOCK: &str = "lock";
 const VERSION: &str = "version";
 const FIRST_JOURNAL: &str = "0.jnl";
 const KEYSPACES: &str = "keyspaces";
-/// The keyspace in which fjall lists the others.
+/// The folder name of the keyspace in which fjall lists all other keyspaces.
 const META_KEYSPACE: &str = "0";
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Returns whether the engine has yet to be created.
+/// Prepares `folder` before fjall opens it: clears an unused folder, or rewrites the newest journal
+/// file and upgrades the options of a used one. Returns true if the folder holds no engine yet.
 pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
-    // fjall creates this file before all others.
+    // fjall creates its lock file before all other files, so a folder without it holds no engine.
     let lock = match File::options().read(true).write(true).open(folder.join(LOCK)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(true),
         opened => opened?,
@@ -96,7 +97,8 @@ fn clear(folder: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_dir_all(folder.join(KEYSPACES)))
 }
 
-/// Only the newest journal can be unsynced, because fjall syncs each one before it starts the next.
+/// Writes the contents of fjall's newest journal file again, and syncs the file. Older journal
+/// files need no rewrite, because fjall syncs each one before it starts the next.
 fn rewrite_newest_journal(folder: &Path) -> io::Result<()> {
     let number = |name: &String| name.strip_suffix(".jnl")?.parse::<u64>().ok();
     let Some(newest) = names(folder)?.iter().filter_map(number).max() else { return Ok(()) };

@@ -12,20 +12,22 @@ use protocol::threshold::Threshold;
 use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
-/// How many bytes of a stream one ingestion writes. They become durable atomically.
+/// The number of bytes of a sorted stream that one SSTable ingestion writes. The bytes of one
+/// ingestion become durable atomically.
 const STREAM_BYTES: Threshold = Threshold::new(60 << 20, 16_384..=262_144);
-/// With this many runs in level 0, bulk loads should wait for compaction.
+/// When level 0 of the LSM tree has this many sorted runs, bulk loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
-/// With this many runs in level 0, batches are written to the memtable instead of being ingested.
-/// At 30 runs, fjall stops all writes.
+/// When level 0 of the LSM tree has this many sorted runs, batches are written to the memtable
+/// instead of being ingested as SSTables. At 30 runs, fjall would stop all writes.
 const RUNS_MAX: usize = 24;
-/// A batch of this many bytes is ingested even if it has few writes, provided that it has at least
-/// `WIDE_BATCH_WRITES`.
+/// A batch of at least this many bytes is ingested directly as an SSTable even if it has few
+/// writes, provided that it has at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
 
 impl DiskEngine {
-    /// Durably writes the next pairs, which must ascend. Returns whether more may follow.
+    /// Durably writes the next part of `pairs` as an SSTable. The keys must be in ascending order.
+    /// Returns whether the stream may have more pairs.
     pub(crate) fn ingest(
         &self,
         space: Space,
@@ -62,7 +64,8 @@ impl DiskEngine {
             && !batch.writes().any(|write| long_keys::is_long(write.key))
     }
 
-    /// The caller holds the write lock, so no batch is half in the memtable that this flushes.
+    /// Writes `batch` directly as an SSTable. The caller must hold the write lock, so that the
+    /// memtable that the ingestion flushes does not contain half of another batch.
     pub(super) fn ingest_batch(&self, batch: &WriteBatch) -> Result<(), fjall::Error> {
         let mut spaces: [Vec<BatchWrite<'_>>; Space::ALL.len()] = Default::default();
         batch.writes().for_each(|write| spaces[write.space as usize - 1].push(write));

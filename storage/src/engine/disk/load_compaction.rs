@@ -1,9 +1,9 @@
 //! Compacts on a dedicated thread during a bulk load.
 //!
-//! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites that level.
-//! fjall's worker runs one compaction per flush, and under a load it always chooses level 0. This
-//! thread keeps level 1 small instead, in small files. Those that hold only loaded rows overlap
-//! nothing below and move down without being rewritten.
+//! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites level 1.
+//! fjall's worker runs one compaction per flush, and during a load it always chooses level 0. This
+//! thread keeps level 1 small instead, and writes it as small files. A file that holds only loaded
+//! rows overlaps nothing in the lower levels, so it moves down without being rewritten.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -16,7 +16,7 @@ use fjall::{AbstractTree, Database, Keyspace};
 use super::{guarded, translate};
 use crate::engine::EngineError;
 
-/// Level 0 is compacted when it has this many runs.
+/// Level 0 of the LSM tree is compacted when it has this many sorted runs.
 const COMPACTION_RUNS: usize = 12;
 const FILE_BYTES: u64 = 16 << 20;
 const LEVEL_1_FILES: u8 = 4;
@@ -77,7 +77,8 @@ impl LoadCompaction {
         Ok(LoadCompaction { worker: Some((requests, thread)), shared })
     }
 
-    /// Returns `false` if a request is waiting already.
+    /// Asks the worker thread to run a compaction. Returns `false` if an earlier request is still
+    /// pending.
     pub(super) fn request(&self) -> bool {
         self.worker.as_ref().is_some_and(|(requests, _)| requests.try_send(()).is_ok())
     }
@@ -92,7 +93,7 @@ impl Drop for LoadCompaction {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         if let Some((requests, thread)) = self.worker.take() {
             drop(requests);
-            // The thread catches its panics.
+            // Ignore the result, because the thread catches its own panics.
             let _ = thread.join();
         }
     }

@@ -11,12 +11,15 @@ use lsm_tree::{AbstractTree, Config, Guard, SeqNo, SequenceNumberCounter};
 
 use super::IS_PARTITIONED;
 
-/// The common suffix of the two options' keys.
+/// The suffix shared by the keys under which fjall stores its two partitioning options, for index
+/// blocks and for filter blocks.
 const OPTION_SUFFIX: &[u8] = b"_block_partitioning_policy";
-/// fjall's default, as it stores it: the number of levels, then a byte for each.
+/// fjall's default partitioning policy in its stored form: the number of levels, then one byte for
+/// each level.
 const DEFAULT_POLICY: [u8; 5] = [4, 0, 0, 0, 1];
 
-/// `list` is the folder of fjall's list of keyspaces. The caller holds the engine's lock.
+/// Replaces the old partitioning options in fjall's list of keyspaces, which is in the folder
+/// `list`. The caller must hold the engine's lock.
 pub(super) fn upgrade(list: &Path) -> lsm_tree::Result<()> {
     if !list.join("current").exists() {
         return Ok(());
@@ -51,7 +54,7 @@ mod tests {
     use crate::engine::{KvEngine, Space};
 
     #[test]
-    fn partitioning_upgrade_keeps_rows() {
+    fn upgrade_to_partitioned_sstable_indexes_keeps_rows() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         {
             let database = Database::builder(folder.path()).open().expect("created");

@@ -8,18 +8,21 @@ use fjall::AbstractTree;
 use super::DiskEngine;
 use crate::engine::{KvEngine, Space};
 
-/// A full compaction holds up flushes and shutdown, so larger trees are left to leveled compaction.
+/// The largest tree that gets a full compaction. A full compaction holds up flushes and shutdown,
+/// so larger trees are left to leveled compaction.
 const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
-/// A full compaction needs this much garbage, and at least one byte of garbage per
-/// [`BYTES_PER_GARBAGE_BYTE`] of the tree.
+/// A full compaction runs only if there are at least this many bytes of garbage, and at least one
+/// byte of garbage for every [`BYTES_PER_GARBAGE_BYTE`] bytes of the LSM tree.
 const GARBAGE_BYTES_MIN: u64 = 4 << 20;
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
-/// A key outside all spaces. Removing it makes an empty memtable sealable.
+/// A key that belongs to no space. Writing a removal of it makes an empty memtable non-empty, so
+/// that fjall can seal it.
 const UNUSED_KEY: &[u8] = &[Space::Meta as u8 - 1];
 
 impl DiskEngine {
-    /// Makes fjall flush, compact, and delete the files that no view needs. fjall does so only when
-    /// a memtable is sealed, and does not seal an empty one. The caller holds the write lock.
+    /// Makes fjall flush, compact, and delete the files that no view needs. fjall does that work
+    /// only when a memtable is sealed, and it does not seal an empty memtable. The caller must hold
+    /// the write lock.
     pub(super) fn request_compaction(&self) -> Result<(), fjall::Error> {
         self.needs_compaction.store(false, Ordering::Relaxed);
         // A sealed memtable means that a request is already pending.
@@ -61,12 +64,13 @@ impl DiskEngine {
             && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
             && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
         if is_due {
-            // Seal the memtable first. Compaction keeps every version that a snapshot opened before
-            // the last sealing could read.
+            // Seal the memtable before compacting, because a compaction keeps every version that a
+            // snapshot opened before the latest sealing could read.
             flush()?;
             self.tree.major_compact()?;
         }
-        // The first sealing makes the replaced files unreachable, and the second deletes them.
+        // Seal and flush the memtable twice. The first sealing makes the files that were replaced
+        // unreachable, and the second makes fjall delete them.
         flush().and_then(|_| flush()).map(|_| is_due)
     }
 }

@@ -24,8 +24,9 @@ type StoredPairs = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<KvPair>> 
 
 enum Source {
     Snapshot(Snapshot),
-    /// Opens ranges on one version of the tree, whose type `lsm_tree` does not export. It has no
-    /// point lookup.
+    /// A function that opens a range iterator on one fixed version of the LSM tree. It is a closure
+    /// because `lsm_tree` does not export the version's type. This source supports no point
+    /// lookups.
     Detached(Box<dyn Fn(&Bounds) -> StoredPairs + Send + Sync>),
 }
 
@@ -150,10 +151,11 @@ struct DiskPairs {
     direction: Direction,
     /// Pairs read ahead. They reference the blocks that they were read from.
     ahead: Vec<KvPair>,
-    /// The number of pairs in `ahead` that were returned.
+    /// How many of the pairs in `ahead` have already been returned to the caller.
     shown: usize,
     total: usize,
-    /// The end of the stream or the error that follows `ahead`, if any.
+    /// How the stream continues after the pairs in `ahead`, if that is known: `Ok` if it ends
+    /// there, or the error that the read-ahead met.
     end: Option<Result<(), EngineError>>,
     corruption: Arc<CorruptionLatch>,
 }

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn model_scales_with_shards_until_a_shared_stage_saturates() {
+    fn throughput_model_scales_with_shards_until_a_shared_stage_saturates() {
         let costs = [100e3, 10e3, 10e3, 40e3];
         let thousands = [1, 2, 4].map(|shards| (simulate(shards, costs) / 1e3).round());
         assert_eq!(thousands, [10.0, 20.0, 25.0]);

@@ -103,8 +103,8 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     Ok(report)
 }
 
-/// Kills the zone that leads the first shard, and restarts it. Returns the [`FIGURES`] in
-/// milliseconds. `keys` has one key per shard.
+/// Kills the SQL nodes in the zone of the first shard's leader, and later restarts them. Returns
+/// the [`FIGURES`] in milliseconds. `keys` has one key per shard.
 async fn round(
     cluster: &mut Cluster,
     ledger: &Ledger,
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ledger_allows_unacknowledged_rows_and_reports_lost_ones() {
+    fn failover_benchmark_allows_unacknowledged_rows_and_reports_lost_ones() {
         let ledger = Ledger { acknowledged: RefCell::new(vec![1, 2]) };
         assert!(ledger.expect_among(&HashSet::from([1, 2, 3])).is_ok());
         assert!(ledger.expect_among(&HashSet::from([1, 3])).is_err());

@@ -148,7 +148,8 @@ async fn reads_of_single_node(length: Duration, folder: &Path) -> Result<Vec<f64
 async fn with_homes(folder: &Path) -> Result<Cluster> {
     let founding = ["--home-regions", &HOMES.join(",")];
     let cluster = Cluster::start(&REGIONS, Connectivity::Delayed, &founding, folder)?;
-    // The shards of home regions are numbered last.
+    // Wait until nodes 1 and 2 each lead the shard of their home region. Those shards come last in
+    // the list.
     let at_home = || tests::forming::leaders(&cluster.nodes[0]).ends_with(&[1, 2]).then_some(());
     poll(ANSWER_LIMIT, at_home).ok_or("the journals are not led from their homes")?;
     cluster.stable_leaders().await?;

@@ -37,9 +37,9 @@ pub enum Connectivity {
     Delayed,
 }
 
-/// Dropping it stops the nodes and removes their directories.
+/// A running benchmark cluster. Dropping it stops the nodes and removes their directories.
 pub struct Cluster {
-    /// In order of node id.
+    /// The nodes, in order of node id.
     pub nodes: Vec<Server>,
     pub specs: Vec<NodeSpec>,
     _network: Option<Network>,
@@ -92,8 +92,8 @@ impl Cluster {
         })
     }
 
-    /// `None` while the nodes disagree, or a shard has no leader or is led by a witness, which is
-    /// about to transfer leadership.
+    /// The index of each shard's leader. Returns `None` while the nodes disagree, while a shard has
+    /// no leader, or while a shard is led by a witness, which is about to transfer leadership.
     fn leaders(&self) -> Option<Vec<usize>> {
         let mut views = self.nodes.iter().map(forming::leaders);
         let first = views.next().filter(|first| !first.is_empty())?;

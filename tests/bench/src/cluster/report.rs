@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-/// A bound in the unit of its figure.
+/// The target for a benchmark figure: an upper or lower bound, in the figure's own unit.
 #[derive(Clone, Copy)]
 pub enum Goal {
     None,
@@ -105,7 +105,8 @@ pub fn median(samples: &[f64]) -> f64 {
     quantile(samples, 0.5)
 }
 
-/// The interpolated quantile, for a `part` from 0 to 1. NaN without samples, which reaches no goal.
+/// Returns the interpolated quantile of `samples`, for a `part` from 0 to 1. Without samples it
+/// returns NaN, which fails every comparison with a benchmark goal.
 pub fn quantile(samples: &[f64], part: f64) -> f64 {
     let Some(last) = samples.len().checked_sub(1) else { return f64::NAN };
     let mut sorted = samples.to_vec();
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn goal_bound_is_inclusive_and_appears_only_in_json() {
+    fn benchmark_goal_is_inclusive_and_appears_only_in_the_json_report() {
         let mut report = Report::new(String::new());
         report.add("even", 3.0, "ms", Goal::AtMost(3.0));
         report.add("slow", 3.5, "ms", Goal::AtMost(3.0));

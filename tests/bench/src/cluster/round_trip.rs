@@ -1,5 +1,5 @@
-//! The round trip through the network relay without a database, which bounds a replicated commit
-//! from below.
+//! Measures the round trip through the network relay without a database. It is a lower bound for
+//! the latency of a replicated commit.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

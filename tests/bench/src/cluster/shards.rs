@@ -44,7 +44,8 @@ pub struct Options {
     replicated: bool,
 }
 
-/// A number of shards and of clients, with the figures of each round.
+/// One benchmark configuration (a number of shards and of clients), with the figures measured in
+/// each round.
 #[derive(Default)]
 struct Case {
     shards: i64,
@@ -95,8 +96,8 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     Ok(report)
 }
 
-/// Runs the cases for one number of shards on a new cluster, so that no run pays for another's
-/// background work.
+/// Runs the cases for one number of shards. They get a new cluster, so that background work left
+/// over from other cases does not affect the measurement.
 async fn on_new_cluster(cases: [&mut Case; 2], options: &Options, folder: &Path) -> Result<()> {
     let specs = if options.replicated { &ZONES[..] } else { &ZONES[..1] };
     let founding = ["--adjudicators", &cases[0].shards.to_string()];

@@ -33,7 +33,7 @@ const LOAD_CLIENTS: u32 = 20;
 const LATENCY_LENGTH: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_millis(5);
-/// The writes that must be acknowledged before and after each change of roles.
+/// The number of writes that must be acknowledged before and after each switchover or failover.
 const WRITES_AROUND: usize = 20;
 
 #[derive(clap::Args)]
@@ -123,12 +123,14 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     Ok(report)
 }
 
-/// The lags in milliseconds, and the rate that the load reached.
+/// Measures the standby's replication lag under load. Returns the lag samples in milliseconds, and
+/// the write rate that the load reached.
 async fn lag([primary, standby]: &[Server; 2], options: &Options) -> Result<(Vec<f64>, f64)> {
     let length = Duration::from_secs(options.seconds);
     let clients = try_join_all((0..=LOAD_CLIENTS).map(|_| try_connect(primary))).await?;
     let (reader, begun) = (try_connect(standby).await?, Instant::now());
-    // Row 0 belongs to the probe, and counts its writes.
+    // Row 0 is written only by the client that measures the lag, and its `n` counts that client's
+    // writes.
     let write = async |client: &Client, key: i64, period: Duration| -> Result<Vec<Instant>> {
         let update = client.prepare("update t set n = n + 1 where id = $1").await?;
         sleep(period * key as u32 / LOAD_CLIENTS).await;
@@ -217,8 +219,9 @@ async fn follows(standby: &Server) -> Result<()> {
     waited.ok_or_else(|| format!("the standby does not follow:\n{}", standby.log()).into())
 }
 
-/// Promotes `nodes[1]` and swaps the two. Returns the write gap, and the span of the lost writes,
-/// in milliseconds.
+/// Promotes `nodes[1]` by a switchover or a failover, and swaps the two nodes. Returns, in
+/// milliseconds, the longest gap between acknowledged writes and the time window of the writes that
+/// were lost.
 async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> Result<(f64, f64)> {
     follows(&nodes[1]).await?;
     let promote = async {
@@ -249,7 +252,8 @@ async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> R
     let is_lost = |(id, _): &(i64, Instant)| present.binary_search(id).is_err();
     let lost = match (acknowledged.iter().position(is_lost), acknowledged.iter().rposition(is_lost))
     {
-        // The span of the lost writes runs from the last write that survived to the last one lost.
+        // Measure the time window of lost writes, from the last write that survived to the last
+        // write that was lost.
         (Some(first), Some(last)) => {
             (acknowledged[last].1 - acknowledged[first.saturating_sub(1)].1).max(RETRY)
         }

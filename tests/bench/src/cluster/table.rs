@@ -17,9 +17,11 @@ use super::report::millis_since;
 
 /// The number of consecutive integer keys in a stripe.
 pub const STRIPE_KEYS: i64 = 4_096;
-/// [`Table::stripes`] tries only this many stripes, so later ones are free for other load.
+/// The number of stripes (blocks of adjacent keys) that [`Table::stripes`] tries. Keys in later
+/// stripes are free for other load.
 pub const STRIPES_TRIED: i64 = 100;
-/// Enough commits to stand out from the nodes' background commits.
+/// How many commits are made to a key to find out its shard from the shards' commit counters. The
+/// number must stand out from the nodes' background commits.
 const PROBE_COMMITS: u64 = 3;
 /// A cluster that does not respond within this time counts as broken.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
@@ -30,7 +32,8 @@ pub async fn bounded<T>(expected: Duration, work: impl Future<Output = Result<T>
     done.map_err(|_| format!("no answer in {ANSWER_LIMIT:?}"))?
 }
 
-/// The timed operation, on one row with a prepared statement.
+/// The operation that the benchmark times. Each one accesses a single row through a prepared
+/// statement.
 #[derive(Clone, Copy)]
 pub enum Operation {
     /// The COMMIT after BEGIN and UPDATE.
@@ -118,8 +121,8 @@ impl Table {
         if rows == 1 { Ok(millis_since(begun)) } else { Err(format!("row {key} is lost").into()) }
     }
 
-    /// The first key of one stripe of each shard. Requires that no other client writes, and that
-    /// there are no home regions.
+    /// Finds, for each shard, the first key of a stripe (a block of adjacent keys) that belongs to
+    /// that shard. No other client may be writing, and the cluster must have no home regions.
     pub async fn stripes(&self, cluster: &Cluster) -> Result<Vec<i64>> {
         let mut found = vec![None; cluster.stable_leaders().await?.len()];
         for key in (0..STRIPES_TRIED).map(|stripe| stripe * STRIPE_KEYS) {

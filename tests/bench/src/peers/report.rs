@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_ratio_uses_best_peer_that_has_a_measurement() {
+    fn benchmark_report_compares_with_the_best_other_database_that_was_measured() {
         let row = Row::new("rate", [Some(6.0), Some(8.0), Some(3.0)], Better::More, Some(1.0));
         assert_eq!(row.to_line(), "| rate | 6 | 8 | 3 | 0.75 |");
         assert_eq!(row.reached, Some(false));

@@ -9,7 +9,7 @@ use super::installed;
 use super::systems::System;
 use crate::servers::processor_time;
 
-/// Each client of each round inserts ascending keys of its own.
+/// The sysbench script. Each client in each round inserts ascending keys from a range of its own.
 const SCRIPT: &str = r#"
 sysbench.cmdline.options = { round = { "Number of the round", 0 } }
 
@@ -27,7 +27,7 @@ function event()
    insert:execute()
 end
 "#;
-/// A run that overruns by this long is stopped.
+/// sysbench is stopped if it runs this many seconds longer than requested.
 const GRACE_SECONDS: u32 = 30;
 
 #[derive(serde::Serialize)]
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn summary_without_commits_is_rejected() {
+    fn sysbench_summary_without_commits_is_rejected() {
         assert_eq!(transactions("  transactions:   900  (449.50 per sec.)"), Some((900, 449.5)));
         assert_eq!(transactions("  transactions:   0  (0.00 per sec.)"), None);
     }

@@ -92,7 +92,7 @@ impl System for Postgres<'_> {
 
 pub struct Quorate<'a> {
     binaries: &'a Binaries,
-    /// In order of node id.
+    /// The nodes, in order of node id.
     nodes: Vec<QuorateServer>,
     written: usize,
     killed: Option<usize>,
@@ -139,7 +139,7 @@ impl AutomaticFailover for Quorate<'_> {
     fn restore_nodes(&mut self) -> Result<(), String> {
         if let Some(killed) = self.killed.take() {
             self.nodes[killed].restart(self.binaries)?;
-            // Leaders may move after a node has returned.
+            // Wait, because leaders may move after a node has returned.
             std::thread::sleep(2 * super::REST);
         }
         let index = self.query("select leader - 1 from sys.shards order by shard_id limit 1")?;

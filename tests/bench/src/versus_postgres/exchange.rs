@@ -26,7 +26,7 @@ pub struct Options {
     port: u16,
 }
 
-/// One column `abalance` of type `int4`, in one row.
+/// A RowDescription message with the single `int4` column `abalance`.
 const DESCRIPTION: &[u8] =
     b"T\0\0\0\x21\0\x01abalance\0\0\0\0\0\0\0\0\0\0\x17\0\x04\xff\xff\xff\xff\0\0";
 const ROW_AND_END: &[u8] = b"D\0\0\0\x0b\0\x01\0\0\0\x010C\0\0\0\x0dSELECT 1\0";
@@ -37,7 +37,8 @@ const BOUND: &[u8] = b"2\0\0\0\x04";
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0S\0\0\0\x18server_version\x0016.0\0\
     S\0\0\0\x19client_encoding\0UTF8\0S\0\0\0\x23standard_conforming_strings\0on\0Z\0\0\0\x05I";
 
-/// Serves until it is killed.
+/// Runs the exchange server, which answers every query with one fixed row, until the process is
+/// killed.
 pub fn serve(options: &Options) -> Result<(), String> {
     let listener = TcpListener::bind(("127.0.0.1", options.port))
         .map_err(|error| format!("port {}: {error}", options.port))?;
@@ -101,7 +102,8 @@ fn answer(message: &[u8], output: &mut Vec<u8>) {
     }
 }
 
-/// The server in a child process, so that its CPU time can be measured.
+/// The exchange server, a baseline that answers every query with one fixed row. It runs in a child
+/// process, so that its CPU time can be measured.
 pub struct ExchangeServer {
     target: Target,
     _server: Server,
@@ -129,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn canned_messages_have_correct_length_fields() {
+    fn baseline_server_messages_have_correct_length_fields() {
         for bytes in [DESCRIPTION, ROW_AND_END, READY, PARSED, BOUND, WELCOME] {
             let mut rest = bytes;
             while !rest.is_empty() {
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn simple_query_returns_a_row_per_select() {
+    fn baseline_server_returns_a_row_per_select_of_a_simple_query() {
         let mut output = Vec::new();
         answer(b"Q\0\0\0\0SELECT 1; SELECT 2;\0", &mut output);
         assert_eq!(output.len(), 2 * (DESCRIPTION.len() + ROW_AND_END.len()) + READY.len());

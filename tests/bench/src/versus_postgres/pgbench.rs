@@ -113,7 +113,7 @@ impl<'a> Pgbench<'a> {
         }
         let before = target.processor_time()?;
         let text = output(&mut command, &format!("pgbench on {}", target.name))?;
-        // The CPU time of PostgreSQL's backends is counted only after they have exited.
+        // Wait for PostgreSQL's backends to exit, because only then is their CPU time counted.
         thread::sleep(SETTLING);
         let spent = target.processor_time()?.saturating_sub(before);
         let (mut measurement, transactions) = parse(&text)?;
@@ -129,7 +129,8 @@ impl<'a> Pgbench<'a> {
     }
 }
 
-/// Latencies of all transactions in a folder of logs: the third column, in microseconds.
+/// Reads the latencies of all transactions from a folder of pgbench logs, and returns them in
+/// milliseconds. The logs have them in the third column, in microseconds.
 fn logged_millis(folder: &Path) -> Result<Vec<f64>, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     let mut millis = Vec::new();
@@ -191,7 +192,7 @@ statement latencies in milliseconds, failures and retries:
 ";
 
     #[test]
-    fn summary_is_parsed() {
+    fn pgbench_summary_is_parsed() {
         let expected = Measurement {
             per_second: 1_523.451,
             processor_micros: 0.0,
@@ -204,12 +205,12 @@ statement latencies in milliseconds, failures and retries:
     }
 
     #[test]
-    fn output_without_tps_is_an_error() {
+    fn pgbench_output_without_tps_is_an_error() {
         assert!(parse("pgbench: error: connection refused").is_err());
     }
 
     #[test]
-    fn log_latencies_are_converted_to_milliseconds() {
+    fn pgbench_log_latencies_are_converted_to_milliseconds() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         fs::write(folder.path().join("run.1"), "0 1 1500 0 1700000000 1\n0 2 500 0 1700000000 2\n")
             .expect("written");

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::Workload;
 use super::pgbench::Measurement;
 
-/// All rounds of one workload: PostgreSQL's first, Quorate's second.
+/// The measurements of one workload over all rounds. `runs[0]` holds PostgreSQL's, and `runs[1]`
+/// Quorate's.
 pub struct Comparison<'a> {
     pub workload: &'a Workload,
     runs: [Vec<Measurement>; 2],
@@ -36,9 +37,9 @@ impl<'a> Comparison<'a> {
         self.runs[target].iter().map(of).sum()
     }
 
-    /// Median CPU times over the third of the rounds in which the exchange server was cheapest.
-    /// Other load on the machine slows all servers alike, so this selects quiet rounds without
-    /// favouring either database.
+    /// Returns the median CPU times over the quietest third of the rounds: those in which the
+    /// baseline exchange server used the least CPU time. Other load on the machine slows all
+    /// servers alike, so this choice favours neither database.
     fn quiet(&self) -> Option<Quiet> {
         let mut rounds: Vec<(f64, usize)> = self.exchange_micros.iter().copied().zip(0..).collect();
         rounds.sort_by(|a, b| a.0.total_cmp(&b.0));
@@ -54,7 +55,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Quorate's median throughput over PostgreSQL's.
+    /// Quorate's median throughput divided by PostgreSQL's.
     fn ratio(&self) -> Option<f64> {
         match self.median_handles_empty_odd_and_even_counts(|run| Some(run.per_second)) {
             [Some(postgres), Some(quorate)] if postgres > 0.0 => Some(quorate / postgres),
@@ -206,7 +207,7 @@ fn shown(number: Option<f64>, decimals: usize) -> String {
     number.map_or_else(|| "–".to_owned(), |number| format!("{number:.decimals$}"))
 }
 
-/// For an even count, the mean of the two middle values.
+/// The median of `numbers`. For an even count, it is the mean of the two middle values.
 pub fn median(mut numbers: Vec<f64>) -> Option<f64> {
     numbers.sort_by(f64::total_cmp);
     let middle = numbers.len() / 2;
@@ -242,9 +243,11 @@ mod tests {
     }
 
     #[test]
-    fn quiet_rounds_are_those_with_the_cheapest_exchange() {
+    fn benchmark_picks_quiet_rounds_by_lowest_baseline_server_cpu_time() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
-        // The round with the lowest database cost is not chosen, because its exchange was slow.
+        // Each pair is one round's CPU time for the databases and for the baseline exchange server.
+        // The first round has the lowest database time, but is not chosen, because its baseline was
+        // slow.
         for (micros, exchange) in [(10.0, 20.0), (30.0, 11.0), (50.0, 19.0), (40.0, 10.0)] {
             comparison.add(0, run(20.0 * micros));
             comparison.add(1, run(10.0 * micros));
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn ratio_is_computed_from_medians() {
+    fn benchmark_throughput_ratio_is_computed_from_medians() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
         for (postgres, quorate) in [(100.0, 90.0), (200.0, 160.0), (900.0, 170.0)] {
             comparison.add(0, run(postgres));

@@ -8,12 +8,13 @@ pub struct Workload {
     /// The number of counted operations per execution of the script.
     pub per_script: u32,
     pub kind: Kind,
-    /// SQL that runs before each measurement, and after it.
+    /// The SQL to run before each measurement; `after` runs after it.
     pub before: &'static str,
     pub after: &'static str,
-    /// Sets `quorate.concurrency = locking`, which PostgreSQL ignores, and allows no retry.
+    /// Whether the workload runs with `quorate.concurrency = locking`, which PostgreSQL ignores,
+    /// and without retries of failed transactions.
     pub is_locking: bool,
-    /// The desired throughput ratio, which only `--json` reports.
+    /// The target for Quorate's throughput relative to PostgreSQL's. Only `--json` reports it.
     pub goal: Option<f64>,
 }
 
@@ -21,15 +22,15 @@ pub struct Workload {
 pub enum Kind {
     Builtin(&'static str),
     Script(&'static str),
-    /// A statement that runs once in each round.
+    /// A statement that runs once in each round of the benchmark.
     Once(&'static str),
     /// Ten of pgbench's select-only (`-S`) queries per round trip.
     TenSelects,
-    /// `pgbench -i`.
+    /// The initial load of the tables, with `pgbench -i`.
     Load,
 }
 
-/// pgbench's `-M`.
+/// The query protocol, as selected by pgbench's `-M` option.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Prepared,
@@ -67,7 +68,8 @@ const TABLE: &str = "\\set n random(10000, 1000000000000)
 
 const MANY_TABLES: &str = "do $$ begin create schema many; for n in 1..2000 loop
     execute format('create table many.t%s (id int primary key, n int)', n); commit; end loop; end $$";
-/// Commits after each DROP, because one transaction would overflow PostgreSQL's lock table.
+/// Drops the schema `many` and its tables. The block commits after each DROP, because one
+/// transaction would overflow PostgreSQL's lock table.
 const NO_TABLES: &str = "do $$ declare name text; begin
     for name in select tablename from pg_tables where schemaname = 'many' loop
     execute format('drop table many.%I', name); commit; end loop; drop schema many; end $$";

@@ -1,5 +1,5 @@
-//! Tells the programs the versions of the libraries that they are built with, which are in the lock
-//! file.
+//! A build script that reads the library versions from the lock file, and passes them to the test
+//! programs.
 
 fn main() {
     println!("cargo::rerun-if-changed=Cargo.lock");

@@ -10,7 +10,8 @@ use crate::session::{Outcome, Row, number};
 /// The size of the table: large enough for the server to migrate it with an online job.
 pub const ROWS: usize = 1_200;
 
-/// A change of one row. `None` is no row.
+/// A write to one row, with the row's value before and after it. `None` means that the row does not
+/// exist.
 #[derive(Clone, Copy, Debug)]
 pub struct Write {
     id: i64,
@@ -19,7 +20,8 @@ pub struct Write {
 }
 
 impl Write {
-    /// An update increments, so that it does not hide the loss of an earlier one.
+    /// The SQL statement for this write. An update increments the value instead of setting it, so
+    /// that it cannot hide the loss of an earlier update.
     pub fn sql(self, table: &str) -> String {
         let id = self.id;
         match (self.before, self.after) {
@@ -58,8 +60,8 @@ impl Model {
         Write { id, before: Some(value), after: is_update.then_some(value + 1) }
     }
 
-    /// Records the outcome. Returns a finding if the write did not find the row as it was last
-    /// acknowledged.
+    /// Records the outcome of a write in the model. Returns a finding if the write saw a row that
+    /// differs from the last acknowledged state.
     pub fn end(&mut self, write: Write, outcome: &Outcome, returned: &[Row]) -> Option<String> {
         let Write { id, before, after } = write;
         match outcome {
@@ -75,7 +77,8 @@ impl Model {
         None
     }
 
-    /// Compares the whole table, once no write is running.
+    /// Compares all stored rows with the model, and describes each difference. Call it only when no
+    /// write is running.
     pub fn differences(&self, stored: &[Row]) -> Vec<String> {
         let pair = |row: &Row| {
             (number(row, 0).cast_signed(), row[1].clone().unwrap_or_else(|| "NULL".to_owned()))
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn model_finds_wrong_rows_and_allows_either_result_of_unknown_writes() {
+    fn migration_checker_finds_wrong_rows_and_allows_either_result_of_unknown_writes() {
         let mut model = Model { idle: vec![(1, 5)], unknown: Vec::new(), last_id: 2 };
         model.end(Write { id: 2, before: None, after: Some(0) }, &Outcome::Unknown, &[]);
         let findings = |rows: &[[i64; 2]]| {

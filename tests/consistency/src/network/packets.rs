@@ -25,7 +25,8 @@ use super::{Links, Network, Place};
 const NODE_PORT: u16 = 7432;
 /// The MTU of a TUN device.
 const PACKET_BYTES: usize = 1_500;
-/// The packets queued on one delayed link. Further packets are dropped, as by a router.
+/// The most packets that can be queued on one delayed link. Further packets are dropped, as a
+/// router would drop them.
 const PACKETS_IN_FLIGHT: usize = 4_096;
 
 /// The first byte of an IPv4 header without options. The constants below give the field offsets in
@@ -157,7 +158,8 @@ fn make_reset(packet: &mut [u8]) {
     packet[CHECKSUM_AT..][..2].copy_from_slice(&checksum.to_be_bytes());
 }
 
-/// Swaps source and destination. Checksums stay valid, because they do not depend on the order of
+/// Swaps the packet's source and destination addresses, its ports, and its sequence and
+/// acknowledgement numbers. The checksums stay valid, because they do not depend on the order of
 /// words.
 fn swap_direction(packet: &mut [u8]) {
     for (at, bytes) in [(ADDRESSES_AT, 4), (PORTS_AT, 2), (SEQUENCES_AT, 4)] {

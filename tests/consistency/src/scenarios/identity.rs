@@ -19,18 +19,20 @@ const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
-/// The number of extra nodes that join: enough for the next odd number of voters.
+/// The number of extra nodes that join the cluster. Two would be enough to reach the next odd
+/// number of voters.
 pub(crate) const SURPLUS: usize = 2;
 /// How long the voters must stay unchanged after the extra nodes have joined.
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
 /// The age of the outdated copy of a data directory.
 const COPY_AGE: Duration = Duration::from_secs(3);
-/// A wiped node has to replace its old id within this time.
+/// How long a node whose disk was wiped may take to rejoin under a new id that replaces its old
+/// one.
 const REJOIN_LIMIT: Duration = Duration::from_secs(60);
 /// A node whose disk was wiped rejoins under its old id plus this number.
 const SUCCESSOR_STEP: u64 = 1_000_000;
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(2);
-/// A certificate remains valid throughout its last second.
+/// An extra wait for a certificate to expire, because it remains valid throughout its last second.
 const LAST_SECOND: Duration = Duration::from_secs(1);
 
 /// The victim is killed and restarts on an old copy of its data directory, and then on the current
@@ -60,9 +62,10 @@ pub(super) fn old_data(scenario: &mut Scenario<'_>) -> Result<(), String> {
 /// Copies the data directory while the node is stopped, so the copy is what a crash would leave.
 fn snapshot(server: &Server, copy: &Path) -> Result<(), String> {
     server.signal(Signal::STOP);
-    // Retried, because a system call in progress may still remove a file during the copy.
+    // Retry the copy on failure. A system call that was in progress when the node was stopped may
+    // still remove a file during the copy.
     let copied = poll(REACTION_LIMIT, || {
-        // Fails on the first attempt, when there is no copy yet.
+        // Remove any partial copy. This fails on the first attempt, when there is no copy yet.
         let _ = fs::remove_dir_all(copy);
         let status = Command::new("cp").arg("-a").arg(server.data_directory()).arg(copy).status();
         status.ok()?.success().then_some(())
@@ -132,7 +135,8 @@ pub(super) fn expired(scenario: &mut Scenario<'_>) -> Result<(), String> {
         authority(scenario).expire(scenario.number, SystemTime::now() + CERTIFICATE_LIFE);
         scenario.victim().server.signal(Signal::HUP);
         std::thread::sleep(CERTIFICATE_LIFE + LAST_SECOND);
-        // Certificates are verified only when a connection is opened.
+        // Reset the victim's connections, because certificates are verified only when a connection
+        // is opened.
         scenario.pairs().into_iter().for_each(|(victim, other)| scenario.links.cut(victim, other));
         expect_unreachable(scenario, "expired")
     });
@@ -151,7 +155,8 @@ pub(super) fn expired(scenario: &mut Scenario<'_>) -> Result<(), String> {
     refused
 }
 
-/// More nodes join through the victim, in zones that have a voter, and leave again.
+/// Extra nodes join through the victim and then leave again. They are in zones that already have a
+/// voter.
 pub(super) fn surplus(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_commits(&scenario.all_nodes(), |scenario| {
         let cluster = &*scenario.cluster;

@@ -31,7 +31,7 @@ pub(super) fn one_way(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// The victim reaches only one node, which reaches all.
+/// Partitions the victim from all nodes but one. That node still reaches all nodes.
 pub(super) fn bridge(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let (middle, pairs) = (scenario.others()[0], scenario.pairs());
     scenario.expect_commits(
@@ -45,7 +45,8 @@ pub(super) fn heavy_loss(scenario: &mut Scenario<'_>) -> Result<(), String> {
         .expect_others_commit(lasting(|scenario| set_both_ways(scenario, &scenario.pairs(), LOSSY)))
 }
 
-/// Every fsync of the victim hangs. Its metrics must show the stall afterwards.
+/// Makes every fsync of the victim node hang. Afterwards, the node's fsync metric must show the
+/// stall.
 pub(super) fn stalled_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let waited = |node: &LocalNode| metric(&node.server, "quorate_journal_fsync_seconds_sum");
     let least = waited(scenario.victim()).unwrap_or_default() + (LENGTH / 2).as_secs_f64();
@@ -67,7 +68,8 @@ pub(super) fn long_pause(scenario: &mut Scenario<'_>) -> Result<(), String> {
     if still_leads { Err("a suspended node is still a leader".to_owned()) } else { Ok(()) }
 }
 
-/// A foreign file fills the victim's disk, into its reserve or completely.
+/// Fills the victim's disk with an unrelated file, so that either less than the node's disk reserve
+/// or nothing at all is free.
 pub(super) fn full_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let left = SPACE_LEFT[scenario.form];
     let filler =
@@ -80,8 +82,8 @@ pub(super) fn full_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     outcome
 }
 
-/// All nodes but one are killed. Restarting the victim must be enough for that node to commit
-/// again.
+/// Kills all nodes but one. Restarting just the victim must then be enough for the surviving node
+/// to commit again.
 pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let others = scenario.others();
     let (last, lost) = others.split_at(1);

@@ -60,7 +60,8 @@ impl Runner<'_> {
         let Servers { postgres, quorate } = self.servers;
         let mut clients = [open(&postgres.address)?, open(&quorate.address)?];
         for client in &mut clients {
-            // The role is left over from the previous round, unless this is the first.
+            // Ignore an SQL error here: except in the first round, the role still exists from the
+            // previous round.
             client.send(&format!("create role {}", self.role))?;
         }
         let mut summary = Summary::default();
@@ -138,7 +139,8 @@ impl Client {
 }
 
 fn compare(what: &str, postgres: &Answer, quorate: &Answer) -> Result<(), String> {
-    // A random statement often has several errors, and SQL does not specify which one is reported.
+    // Treat any two errors as equal, unless one is an internal error. A random statement often has
+    // several faults, and SQL does not specify which one is reported.
     let fails =
         |answer: &Answer| answer.error.as_ref().is_some_and(|one| one.code != INTERNAL_ERROR);
     let (expected, actual) = (lines(postgres), lines(quorate));

@@ -8,7 +8,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-/// Deeper expressions find little more and take longer.
+/// The maximum depth of generated expressions. Deeper ones take longer and find few additional
+/// bugs.
 const DEPTH: u32 = 2;
 
 /// The types that columns and expressions have.
@@ -42,7 +43,7 @@ const INDEX_EXPRESSIONS: [(Kind, &str); 7] = [
     (Kind::Boolean, "({i} > 2)"),
 ];
 
-/// Conditions of partial indexes, and of queries.
+/// Condition templates that are used both as predicates of partial indexes and in queries.
 const INDEX_CONDITIONS: [&str; 10] = [
     "{i} > 1",
     "{i} <= 3",
@@ -329,7 +330,7 @@ impl Generator {
         }
     }
 
-    /// A table or view with an alias, and its columns.
+    /// Picks a random table or view. Returns its FROM item with a new alias, and its columns.
     pub fn relation(&mut self) -> (String, Scope) {
         let alias = self.alias();
         let name = self.pick(&["t0", "t1", "t2", "t0", "t1", "t2", "v0", "v1"]);
@@ -451,7 +452,7 @@ impl Generator {
         }
         let distinct = if shape > 85 { "distinct " } else { "" };
         let tail = match shape {
-            // Grouping by position also works if the key is a constant or NULL.
+            // Group by position, because that also works if the key is a constant or NULL.
             0..30 => " group by 1",
             30..40 => " order by 1, 2, 3, 4 limit 3",
             _ => "",
@@ -495,7 +496,8 @@ impl Generator {
                     format!(" on {keys} and {extra}")
                 }
             } else {
-                // PostgreSQL supports full joins only on conditions that it can merge or hash.
+                // Join on equal keys only, because PostgreSQL supports full joins only on
+                // conditions that it can merge or hash.
                 format!(" on {keys}")
             };
             from = format!("{from} {kind} {other}{on}");

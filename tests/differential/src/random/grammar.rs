@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grammar_equals_suffix_repeats_the_previous_expansion() {
+    fn generator_grammar_rule_with_equals_sign_repeats_its_previous_expansion() {
         let grammar = Grammar::parse("x:\n  a // {y}\n", &[("y", "b")]);
         let all = |template| -> BTreeSet<String> {
             let expand = |seed| grammar.expand(template, &mut StdRng::seed_from_u64(seed));

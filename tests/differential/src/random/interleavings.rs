@@ -1,8 +1,9 @@
 //! `cargo xtask diff-postgres --interleavings`: two or three sessions whose statements interleave
 //! on a few keys.
 //!
-//! A seed gives tables and some short episodes on them, and a round runs those one step at a time.
-//! A finding is therefore replayed by its seed alone.
+//! A seed determines a set of tables and some episodes, which are short sequences of interleaved
+//! statements on those tables. A round runs the episodes one statement at a time. A failure can
+//! therefore be replayed from its seed alone.
 
 mod differences;
 mod history;
@@ -23,7 +24,7 @@ use crate::diff_postgres::{Options, start_postgres, start_quorate};
 /// unknown variables but rejects unknown flags.
 pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_TRANSACTION_MEMORY", "64KiB"),
-    // A stall of the machine must not abort a transaction.
+    // Use long leases, so that a stall of the machine does not abort a transaction.
     ("QUORATE_LOCK_LEASE", "1min"),
     ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
 ];
@@ -105,7 +106,7 @@ pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes steps for as long as the episode has the same kind of finding.
+/// Shortens a failing episode by removing steps, for as long as it still fails in the same way.
 fn shrink(
     mut episode: Episode,
     mut report: Report,

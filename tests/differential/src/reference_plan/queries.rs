@@ -16,7 +16,7 @@ use rand::seq::IndexedRandom;
 use super::tables::{self, Schema};
 use super::types::{Group, Type};
 
-/// Levels of subqueries below the statement.
+/// The maximum nesting depth of subqueries in a generated statement.
 const DEPTH: u32 = 2;
 /// A cast that fails unless the row's column `ok` is true; see [`tables`].
 const FALLIBLE: &str = "word::int";
@@ -170,7 +170,8 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Three or four tables with equalities between most pairs of them.
+    /// Generates a join of three or four tables, with equality conditions between most pairs of
+    /// them.
     fn equal_columns(&mut self) -> String {
         let count = self.pick(&[3, 3, 3, 3, 4]);
         let tables: Vec<Source> = (0..count).map(|_| self.table()).collect();

@@ -1,8 +1,9 @@
 //! Runs the queries of `tests/differential/plans.grammar`, each of which targets one planner rule,
 //! and counts the rules that were applied.
 //!
-//! Operators stop early under a LIMIT in the reference plan too. So the reference query runs
-//! without LIMIT and OFFSET, which are applied to its result here.
+//! Under a LIMIT, operators stop early even in the unoptimized reference plan, so a bug there could
+//! affect both plans alike. The reference query therefore runs without LIMIT and OFFSET, and this
+//! module applies them to its result.
 
 use launch::workspace;
 use rand::rngs::StdRng;
@@ -14,9 +15,11 @@ use super::types::{self, Type};
 use super::{Counts, Round, require, rows, send};
 
 pub const GRAMMAR: &str = "tests/differential/plans.grammar";
-/// A round generates queries for a rule until the planner applies it, up to this number.
+/// The most queries that a round generates for one planner rule. It stops earlier once the planner
+/// has applied the rule.
 const MAXIMUM_QUERIES_PER_RULE: u32 = 5;
-/// Enough for a prepared statement to go from custom plans to a generic one.
+/// How often a prepared statement is executed. This is enough for the planner to switch from custom
+/// plans to a generic plan.
 const EXECUTIONS: u32 = 7;
 
 impl Round<'_> {
@@ -50,7 +53,8 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Checks one query, and returns whether its plan shows the rule.
+    /// Generates and checks one query that targets the planner rule `rule`. Returns whether the
+    /// query's plan shows that the rule was applied.
     fn check_rule(
         &mut self,
         grammar: &Grammar<'_>,
@@ -105,7 +109,8 @@ fn shows(plan: &str, signs: &[&str]) -> bool {
     })
 }
 
-/// The grammar's rules for two columns of one group of types.
+/// Generates the grammar rules that define two columns, whose types come from one randomly chosen
+/// group of comparable types.
 fn type_rules(random: &mut StdRng) -> String {
     let group = match random.random_bool(0.75) {
         true => pick(random, &types::MIXED),
@@ -129,7 +134,8 @@ fn type_rules(random: &mut StdRng) -> String {
     text
 }
 
-/// Braces are escaped, because the grammar would expand them.
+/// The sample values of `ty` as typed SQL constants. Braces are escaped, because the query
+/// generator's grammar would expand them.
 fn constants(ty: &'static Type) -> impl Iterator<Item = String> {
     ty.values.iter().map(|value| {
         let escaped = value.replace('\\', "\\\\").replace('{', "\\173").replace('}', "\\175");
@@ -141,7 +147,8 @@ fn with_constants(marked: &str) -> String {
     marked.replace("<<", "(").replace(">>", ")")
 }
 
-/// The PREPARE and the EXECUTE of a query whose marked constants are parameters.
+/// Builds a PREPARE and an EXECUTE statement for a query, with parameters in place of the constants
+/// that are marked by `<<` and `>>`.
 fn with_parameters(marked: &str) -> (String, String) {
     let (mut sql, mut rest, mut values) = (String::new(), marked, Vec::new());
     while let Some((before, tail)) = rest.split_once("<<") {
@@ -161,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marked_constants_become_parameters() {
+    fn marked_constants_of_a_generated_query_become_prepared_parameters() {
         let marked = "select <<1::int>> < <<'a'::text>>";
         assert_eq!(with_constants(marked), "select (1::int) < ('a'::text)");
         let (prepare, execute) = with_parameters(marked);
@@ -170,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_match_requires_all_markers_and_no_negated_one() {
+    fn plan_text_matches_only_with_all_required_and_no_forbidden_words() {
         assert!(shows("Limit Scan", &["Limit", "!Sort"]));
         assert!(!shows("Limit Sort", &["Limit", "!Sort"]));
         assert!(!shows("Scan", &["Limit", "!Sort"]));

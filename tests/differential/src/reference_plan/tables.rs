@@ -44,8 +44,8 @@ pub fn pick_type(random: &mut StdRng, group: &'static Group) -> &'static Type {
 }
 
 impl Schema {
-    /// Consecutive rounds cycle through the groups of types, so that a short run covers most of
-    /// them.
+    /// Generates a random schema for one round. Consecutive rounds cycle through the groups of
+    /// column types, so that a short test covers most groups.
     pub fn draw(round: u64, random: &mut StdRng) -> Schema {
         let in_turn = |count: usize| (round % count as u64) as usize;
         let other = &types::OTHERS[in_turn(types::OTHERS.len())];

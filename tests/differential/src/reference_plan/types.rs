@@ -5,20 +5,22 @@
 
 pub struct Type {
     pub name: &'static str,
-    /// An expression that gives equal values the same text; `#` stands for the value.
+    /// An SQL expression that maps equal values of this type to the same text. `#` in it stands for
+    /// the value.
     pub canonical: &'static str,
-    /// In roughly ascending order.
+    /// Sample values of the type, in roughly ascending order.
     pub values: &'static [&'static str],
 }
 
 pub struct Group {
     pub types: &'static [Type],
-    /// Operators beyond the comparisons. Their right operand is one of `patterns`, or else a value.
+    /// The group's operators other than the comparisons. Their right operand is one of `patterns`,
+    /// or a value of the type if there are no patterns.
     pub operators: &'static [&'static str],
     pub patterns: &'static [&'static str],
-    /// Every value can be cast to every type of the group.
+    /// Whether every value of the group can be cast to every type of the group.
     pub has_total_casts: bool,
-    /// The types have `min` and `max`.
+    /// Whether the aggregates `min` and `max` exist for the group's types.
     pub has_extremes: bool,
 }
 

@@ -109,11 +109,11 @@ impl Deployment {
         servers
     }
 
-    /// Like [`Deployment::open`], without waiting.
+    /// Like [`Deployment::open`], but does not wait until the nodes are ready.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
         let nodes = self.manifest["nodes"].as_object().expect("there are nodes");
-        // Every packed node gets a new address, even one that is not in `names`. Nothing listens at
-        // the address of such a node.
+        // Give every node in the golden archive a new address, even a node that is not in `names`
+        // and so is not started. Nothing listens at the address of such a node.
         let addresses: Vec<_> = nodes.keys().map(|name| (name, free_address())).collect();
         let reach = addresses.iter().map(|(name, new)| {
             format!("{}={new}", nodes[*name]["address"].as_str().expect("an address"))
@@ -147,7 +147,8 @@ impl Deployment {
         }
     }
 
-    /// Writes a golden archive of nodes that have ended, and of the backup archive if there is one.
+    /// Packs the data directories of the stopped `servers`, and the backup archive if there is one,
+    /// into the golden file `ARCHIVE.tar.gz`.
     pub fn pack(&self, archive: &str, servers: &[(&str, &Server)]) {
         let file = path(&format!("{archive}.tar.gz"));
         assert!(!file.exists(), "{} exists, and an archive is never rewritten", file.display());

@@ -12,7 +12,8 @@ use crate::connect::{config, connect_as, rows, sqlstate};
 use crate::server::Server;
 
 const UNTIL_LIMIT: Duration = Duration::from_secs(120);
-/// Short, because a script may wait for a state that lasts only a few commits.
+/// The pause between two checks while a script waits for a condition. It is short, because the
+/// awaited state may last only a few commits.
 const UNTIL_PAUSE: Duration = Duration::from_millis(1);
 
 type Answer = Result<Vec<SimpleQueryMessage>, Error>;
@@ -26,7 +27,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Runs `NAME.sql`, in which only the statements marked `\fails` may fail, and must.
+    /// Runs `NAME.sql`. The statements marked `\fails` must fail, and all others must succeed.
     pub async fn write(server: &Server, name: &str) -> Sessions {
         let sessions = Sessions::run(server, name).await;
         let is_unexpected =
@@ -36,8 +37,8 @@ impl Sessions {
         sessions
     }
 
-    /// After the node was killed: panics unless every `\background` statement was still running
-    /// then.
+    /// Call this after the node was killed. Panics unless every `\background` statement of the
+    /// script was still running at the kill.
     pub async fn assert_interrupted(self) {
         for (line, task) in self.background {
             let answer = task.await.expect("the client does not panic");
@@ -82,7 +83,7 @@ impl Sessions {
             let begun = Instant::now();
             while rows(&client, sql).await != ["t"] {
                 assert!(begun.elapsed() < UNTIL_LIMIT, "{line}");
-                // Backs off, so that a long wait leaves the CPU to the node.
+                // Back off, so that a long wait leaves the CPU to the node.
                 tokio::time::sleep(UNTIL_PAUSE.max(begun.elapsed() / 200)).await;
             }
         } else {

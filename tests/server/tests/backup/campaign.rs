@@ -1,8 +1,8 @@
-//! Restores to random instants equal what AS OF SYSTEM TIME read there, although nodes and the
-//! store were killed.
+//! Kills nodes and the object store during a backup, then restores to random instants. Each
+//! restored cluster must hold what AS OF SYSTEM TIME read at that instant.
 //!
-//! `BACKUP_ROUNDS` repeats the faults and `BACKUP_INSTANTS` sets the number of restores. `SEED`
-//! repeats the choices.
+//! `BACKUP_ROUNDS` sets how often the faults are repeated, and `BACKUP_INSTANTS` sets the number of
+//! restores. `SEED` reproduces the random choices.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,8 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// The `step`-th transaction of a client: transfers, delta counters, sequences or DDL.
+/// The SQL of a client's `step`-th transaction. `kind` selects what the client does: transfers,
+/// delta counters, sequences or DDL.
 fn statement(kind: usize, step: u64, random: &mut StdRng) -> String {
     let (source, amount, table) =
         (random.random_range(0..bank::ACCOUNTS - 1), random.random_range(1..9), step / 6);
@@ -76,7 +77,7 @@ async fn progress(commits: &[AtomicU64; KINDS]) {
     assert!(done.is_some(), "commits of each kind: {commits:?} instead of {wanted:?}");
 }
 
-/// Every relation, column and row.
+/// Lists every relation, column and row of the schema `public`, for comparing two databases.
 async fn content(client: &Client) -> Vec<String> {
     let public = "from pg_class where relnamespace = 'public'::regnamespace";
     let mut content =
@@ -94,7 +95,8 @@ async fn content(client: &Client) -> Vec<String> {
     content
 }
 
-/// The content at random instants between two times.
+/// Reads the database's content with AS OF SYSTEM TIME at `count` random instants between `from`
+/// and `to`. Returns each instant with its content.
 async fn record(
     server: &Server,
     from: &str,
@@ -116,7 +118,9 @@ async fn record(
     recorded
 }
 
-/// The first `sql_nodes` of `nodes` serve SQL. `homes` are the storage options of two tables.
+/// Runs the backup test on `nodes`: clients write while nodes and the store are killed, and then
+/// past instants are restored and checked. The first `sql_nodes` of `nodes` serve SQL. `homes` are
+/// the storage options of two tables.
 async fn campaign(
     mut store: Store,
     mut nodes: Vec<Server>,
@@ -144,7 +148,8 @@ async fn campaign(
     let mut clients: tokio::task::JoinSet<()> = (0..KINDS)
         .map(|kind| run_client(configs.clone(), kind, random.random(), commits.clone()))
         .collect();
-    // The first snapshot is taken under load, by the last node: in a mixed cluster a gateway.
+    // Enable the backup while the clients are writing, so that its first snapshot is taken under
+    // load. The command goes to the last SQL node, which in a mixed cluster is a gateway node.
     progress(&commits).await;
     succeeded(quorate(&nodes[sql_nodes - 1], &["cluster", "set", "--archive", &store.url]));
     let mut recorded = Vec::new();

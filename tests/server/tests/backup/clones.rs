@@ -1,5 +1,5 @@
-//! Clones are isolated, survive restarts and their source, take new nodes, and can be backed up and
-//! cloned.
+//! Tests that a clone is isolated from its source, survives restarts and the loss of its source,
+//! accepts new nodes, and can itself be backed up and cloned.
 
 use tests::command::assert_intact;
 use tests::{Server, forming};

@@ -1,4 +1,4 @@
-//! Settings, named snapshots, status and encryption.
+//! Tests of the backup commands: settings, named snapshots, status and encryption.
 
 use tests::connect::{config, connect_as};
 use tests::server::metric;
@@ -8,7 +8,7 @@ use crate::store::{Store, options, quorate};
 use crate::{archived, refused, sql, start_refused, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_and_snapshots_are_managed_on_a_running_cluster() {
+async fn backup_settings_and_snapshots_are_managed_on_a_running_cluster() {
     let store = Store::directory();
     let mut node =
         Server::start(options().with(&["--archive-retention", "2d", "--qp-isolation", "process"]));

@@ -1,4 +1,5 @@
-//! Stores that are damaged, full, silent or not shared, and restores that must be refused.
+//! Tests with backup stores that are damaged, full, unresponsive or not shared by all nodes, and
+//! restores that must be refused.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -75,7 +76,7 @@ fn s3_credentials_are_neither_fetched_by_default_nor_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unresponsive_store_blocks_neither_start_commits_nor_shutdown() {
+async fn unresponsive_backup_store_blocks_neither_start_commits_nor_shutdown() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("s3://b/p?endpoint=http://{}", silent.local_addr().expect("bound"));
     let mut node = Server::start(options().with(&["--archive", &url]));
@@ -101,8 +102,8 @@ async fn fill_the_store() {
     let lost = sql(&node, "select now()").await.remove(0);
     assert!(node.stop().success());
     assert!(first_segment.exists(), "unarchived entries were trimmed below the limit");
-    // Each start begins a small WAL segment, so a restart lets the test exceed the retention limit
-    // without filling a large one.
+    // Restart the node, because each start begins a small WAL segment. The test can then exceed the
+    // retention limit without having to fill a large segment.
     node.restart();
     for _ in 0..10 {
         sql(&node, write).await;
@@ -126,12 +127,13 @@ async fn fill_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_without_the_directory_retain_journals_and_create_no_archive() {
+async fn nodes_without_the_backup_directory_retain_journals_and_create_no_archive() {
     let (mut store, other) = (Store::directory(), Store::directory());
     let mut nodes =
         forming::nodes_of(vec![store.options(), store.options(), other.options()], None);
     assert!(nodes[2].log().contains("ignoring --archive"));
-    // Simulate an archive directory that is on the killed node's machine.
+    // Kill the first node and make the archive directory unavailable together, as if the directory
+    // were on that node's machine.
     nodes[0].kill();
     store.kill();
     status_when(&nodes[1], |status| {
@@ -150,7 +152,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn full_store_retains_the_journal_up_to_its_limit_then_leaves_a_gap() {
+    fn full_backup_store_retains_the_journal_up_to_its_limit_then_leaves_a_gap() {
         tests::setup::as_root(fill_the_store);
     }
 }

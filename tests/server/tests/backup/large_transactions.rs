@@ -33,8 +33,9 @@ async fn restore_to_the_middle_of_a_large_commit_is_atomic() {
     let (_, (last_old, first_new)) =
         tokio::join!(rows(&writer, "update t set round = 1"), watching);
     archived(&source).await;
-    // At `last_old`, the update is not visible yet: only its staged blocks or its commit decision
-    // exist. At `first_new`, it is visible, but its blocks are not resolved yet.
+    // Restore to two instants of the large update. At `last_old`, the update is not visible yet:
+    // only its staged blocks or its commit decision exist. At `first_new`, it is visible, but its
+    // staged blocks are not yet resolved into ordinary rows.
     for (time, expected) in
         [(last_old, &["1000|0", "1000|1000"][..]), (Some(first_new), &["1000|1000"])]
     {

@@ -49,7 +49,8 @@ async fn archived(server: &Server) -> String {
     now
 }
 
-/// Returns the output as JSON, or null if it is text.
+/// Asserts that the command succeeded. Returns its output as JSON, or null if the output is not
+/// JSON.
 #[track_caller]
 fn succeeded(finished: Finished) -> Value {
     assert_eq!(finished.code, Some(0), "{finished:?}");

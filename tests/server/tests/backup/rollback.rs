@@ -7,7 +7,7 @@ use crate::store::{Store, options, quorate};
 use crate::{archived, sql, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_after_a_rollback_without_lost_commits_is_complete_or_refused() {
+async fn backup_after_a_disk_rollback_without_lost_commits_is_complete_or_refused() {
     let store = Store::directory();
     let mut source = Server::start(store.options());
     sql(&source, "create table t (id int primary key)").await;
@@ -23,9 +23,9 @@ async fn backup_after_a_rollback_without_lost_commits_is_complete_or_refused() {
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // The backup does not always diverge. A slow start may append so many ceiling entries that the
-    // archive's position is on the rolled-back node's new history too. The backup must then be
-    // complete.
+    // The rollback does not always make the node's history diverge from the archive. After a slow
+    // start, the node may have appended so many ceiling entries that its new history also contains
+    // the archive's position. In that case the backup continues, and must be complete.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());

@@ -55,7 +55,8 @@ impl Drop for Seaweed {
     }
 }
 
-/// A bucket is a directory of the filer, whose requests need no signature.
+/// Creates the bucket `backups` through SeaweedFS's filer, its file system API. A bucket is just a
+/// directory there, and filer requests need no S3 signature.
 fn create_bucket(filer: SocketAddr) {
     let request =
         format!("POST /buckets/backups/ HTTP/1.1\r\nHost: {filer}\r\nContent-Length: 0\r\n\r\n");
@@ -160,7 +161,7 @@ impl Store {
         options().with(&["--archive", &self.url])
     }
 
-    /// A command that uses this archive directly.
+    /// Runs a `quorate` subcommand for `target`, with `--archive` set to this store.
     pub fn run(&self, target: &Server, arguments: &[&str]) -> Finished {
         quorate(target, &[arguments, &["--archive", &self.url]].concat())
     }

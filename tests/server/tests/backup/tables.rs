@@ -18,7 +18,8 @@ use crate::{LIMIT, archived, refused, sql, succeeded};
 const TABLES: &str = "select relname from pg_class \
                       where relkind = 'r' and relnamespace = 'public'::regnamespace order by 1";
 
-/// Runs the command, and checks that it has cleaned up.
+/// Runs `quorate restore --to TO` with `arguments`, and checks that the command has removed its
+/// temporary clone.
 #[track_caller]
 fn restore(node: &Server, to: &str, arguments: &[&str]) -> Finished {
     let scratch = TempDir::new().expect("a directory");
@@ -126,7 +127,7 @@ async fn table_restore_keeps_only_compatible_user_types() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_restore_copies_all_protected_rows_and_grants_no_access() {
+async fn table_restore_copies_rows_hidden_by_row_security_and_grants_no_access() {
     let (store, keys) = (Store::directory(), TempDir::new().expect("a directory"));
     let key = keys.path().join("key").display().to_string();
     std::fs::write(&key, "0123456789abcdef-the-key-0123456789abcdef").expect("written");
@@ -151,7 +152,7 @@ async fn table_restore_copies_all_protected_rows_and_grants_no_access() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_restore_from_another_archive_exceeds_the_transaction_limit() {
+async fn table_restore_from_another_archive_works_beyond_the_transaction_size_limit() {
     const CONTENT: &str = "select count(*), sum(id), max(v) from";
     let store = Store::directory();
     let source = Server::start(store.options());
@@ -173,9 +174,10 @@ async fn table_restore_from_another_archive_exceeds_the_transaction_limit() {
 async fn interrupted_table_restore_leaves_nothing() {
     let (store, scratch) = (Store::directory(), TempDir::new().expect("a directory"));
     let node = Server::start(forming::stall_tolerant(store.options()));
-    // The domain's check calls `pause`, which is replaced after the backup by a version that blocks
-    // at the last row. So the copy into the running cluster blocks there, while the clone is not
-    // affected.
+    // Make the restore block while it copies the last row into the running cluster. The domain's
+    // check calls `pause`, and after the backup the test replaces `pause` with a version that
+    // blocks at the last row. The restore's temporary clone has the original version, and does not
+    // block.
     let schema = "
         create function pause(int) returns bool language sql as 'select true';
         create domain slow as int check (pause(value));

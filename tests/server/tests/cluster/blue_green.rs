@@ -31,7 +31,7 @@ impl Deployment {
         Deployment { green, blue: forming::nodes(count, &options), folder }
     }
 
-    /// The exit code and the report.
+    /// Runs `quorate blue-green` with `arguments`, and returns its exit code and JSON report.
     fn run(&self, arguments: &[&str]) -> (Option<i32>, Value) {
         let green = ["--json", "--green-dir", text(&self.green[0].0)];
         let finished = command::run(
@@ -52,7 +52,8 @@ impl Deployment {
         report
     }
 
-    /// Retries while a guardrail refuses, as those for lag and health can on a busy machine.
+    /// Runs the command, and retries while one of its guardrail checks refuses to proceed. The
+    /// checks for lag and health can refuse temporarily on a busy machine.
     fn past_guardrails(&self, arguments: &[&str]) -> (Option<i32>, Value) {
         let passed = poll(LIMIT, || {
             Some(self.run(arguments)).filter(|(_, report)| report["outcome"] != "refused")
@@ -79,7 +80,8 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-/// One attempt, which fails if the endpoint still routes to the former primary.
+/// Runs `sql` through the endpoint's writer address, without retrying. It panics if the endpoint
+/// still routes to the former primary.
 async fn write_through(endpoint: &Endpoint, sql: &str) {
     let url = format!("postgresql://admin@{}/postgres", endpoint.writer());
     let (client, connection) =

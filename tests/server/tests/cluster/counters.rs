@@ -18,7 +18,8 @@ use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, Error};
 
-/// More writers than one fsync commits, so that several deltas are in flight when a node is killed.
+/// The number of writers on each node. It is more than one fsync can commit, so that several deltas
+/// are in flight when a node is killed.
 const WRITERS_PER_NODE: usize = 8;
 /// How many more commits [`Load::progress`] waits for.
 const PROGRESS_COMMITS: i64 = 200;
@@ -68,7 +69,7 @@ async fn add_with_ledger_row(client: &Client, id: i64) -> Result<(), Error> {
     client.batch_execute("commit").await
 }
 
-/// Adds until told to stop or until the connection is lost.
+/// Increments the counters until told to stop or until the connection is lost.
 async fn write(client: Client, shared: Arc<Shared>) -> Tally {
     let mut tally = Tally::default();
     while !shared.stop.load(Ordering::Relaxed) {
@@ -171,7 +172,7 @@ async fn check(server: &Server, total: &Tally, when: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn counter_is_exact_after_repeated_crashes() {
+async fn delta_counter_is_exact_after_repeated_crashes() {
     for adjudicators in [1, 4] {
         let mut server = Server::start(Options::adjudicators(adjudicators));
         create(&server).await;
@@ -188,11 +189,11 @@ async fn counter_is_exact_after_repeated_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn counter_is_exact_on_all_nodes_after_a_leader_crash() {
+async fn delta_counter_is_exact_on_all_nodes_after_a_leader_crash() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     create(&servers[0]).await;
     let mut total = Tally::default();
-    // The founder leads all journals.
+    // The first node, which is killed below, leads all journals.
     let load = Load::start(&servers.iter().collect::<Vec<_>>(), 1).await;
     load.progress("on three nodes").await;
     servers[0].kill();

@@ -65,7 +65,7 @@ impl Demo {
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        // These fail only if the demo has already exited.
+        // The kill and the wait fail only if the demo has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -202,8 +202,8 @@ fn demo_runs_commands_and_reports_usage_errors() {
     assert!(String::from_utf8_lossy(&there.stderr).contains("already exists"));
 }
 
-/// The first node chose its heartbeat interval while it was alone, before it could measure any
-/// latency.
+/// The first node chooses its heartbeat interval while it is still alone and cannot measure any
+/// latency. The interval is therefore shorter than the latency to the nodes that join later.
 #[test]
 fn demo_commits_after_idling_when_latency_exceeds_the_heartbeat_interval() {
     let mut command = Command::new(program());
@@ -213,7 +213,8 @@ fn demo_commits_after_idling_when_latency_exceeds_the_heartbeat_interval() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The exit code and all output of a demo that runs these lines.
+/// Runs `quorate demo` with each of `lines` as a command, and returns its exit code and all its
+/// output.
 fn script(regions: &str, lines: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(program());
     command.args(["demo", "--empty", "--latency", "2ms", "--regions", regions]);

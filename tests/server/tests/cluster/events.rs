@@ -37,7 +37,8 @@ async fn ddl_events_omit_secrets_and_survive_a_crash() {
         rows(&admin, statement).await;
     }
     assert_eq!(failure(&admin, "create unique index concurrently on t (a)").await, "23505");
-    // Events do not conflict with each other, nor with a serializable reader of the log.
+    // Transactions that add rows to `sys.events` conflict neither with each other nor with a
+    // serializable transaction that reads `sys.events`.
     rows(&admin, "begin isolation level serializable; select * from sys.events").await;
     rows(&admin, "create table one (a int)").await;
     rows(&other, "create table two (a int)").await;

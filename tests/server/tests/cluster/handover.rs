@@ -56,7 +56,7 @@ async fn lock_queues_survive_a_drain_and_the_old_leaders_exit() {
         poll_async(LIMIT, is_queued).await.expect("it waits");
     }
 
-    // The founder leads all journals.
+    // Drain and stop the first node, which leads all journals.
     change(&nodes, 0, "drain");
     assert!(nodes[0].stop().success());
     let unlocked = rows(&observer, "select id from t for update skip locked").await;
@@ -102,7 +102,7 @@ async fn transact(config: Config, stop: Arc<AtomicBool>, committed: Arc<AtomicU6
         run(&client, "update t set n = n + 1 where id > 0").await;
         run(&client, "commit").await;
         committed.fetch_add(1, Ordering::Relaxed);
-        // Bounds the load.
+        // Pause between transactions to limit the load.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -144,8 +144,8 @@ async fn endpoint_clients_see_no_errors_during_drains_and_a_restart() {
     assert_eq!(counted, [committed.load(Ordering::Relaxed).to_string()]);
 }
 
-/// Locks all rows on `holder`, runs `transfer`, and checks that the locks are still held and the
-/// transaction commits.
+/// Locks all rows in a transaction of `holder`, and calls `transfer` to move the leaders. Then
+/// checks that the rows are still locked and that the transaction can commit.
 async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl FnOnce()) {
     run(holder, "begin; update t set n = n + 1").await;
     transfer();

@@ -178,7 +178,7 @@ async fn drained_node_rejects_clients_until_undrained() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     let client = connect(&servers[0]).await;
     client.batch_execute("create table t (id int primary key)").await.expect("created");
-    // All journals are led by the founder.
+    // Drain node 1, which leads all journals.
     run_ok(&servers[1], &["node", "drain", "1"]);
     let closed = poll(LIMIT, || client.is_closed().then_some(()));
     assert!(closed.is_some(), "its sessions end");
@@ -239,12 +239,12 @@ async fn six_voters_survive_a_zone_loss_and_block_without_quorum() {
     let mut servers = six_voters(1);
     let client = connect(&servers[1]).await;
     client.batch_execute("create table t (id int primary key)").await.expect("created");
-    // Zone a holds the founder, which leads.
+    // Kill both nodes of zone a. One of them is the first node, which is the leader.
     servers[0].kill();
     servers[3].kill();
     write(&client, "insert into t values (1)").await;
     servers[5].kill();
-    // Three of six voters are no quorum: the write blocks until a fourth returns.
+    // Three of six voters are not a quorum, so the write blocks until a fourth voter returns.
     let mut waiting = std::pin::pin!(write(&client, "insert into t values (2)"));
     let refused = tokio::time::timeout(NO_QUORUM_WAIT, &mut waiting).await;
     assert!(refused.is_err(), "it was written without a majority");
@@ -291,7 +291,8 @@ async fn three_of_six_voters_serve_stale_reads_and_recover_without_loss() {
         forming::voters(&servers[1]).into_iter().filter(|node| *node != node_id(&servers[1]));
     let five: Vec<String> = other.map(|node| node.to_string()).collect();
     refusal(&["cluster", "recover", "--lost", &five.join(",")], "--allow-data-loss");
-    // Without a quorum, the two restarted nodes become ready only after the recovery.
+    // Restart the two nodes in the background. Without a quorum, they become ready only after the
+    // recovery.
     let [_, ahead, behind, _, also_behind, _] = &mut servers[..] else { unreachable!("six") };
     std::thread::scope(|scope| {
         scope.spawn(|| behind.restart());
@@ -360,20 +361,21 @@ async fn gateway_serves_through_a_storage_shard_split_and_replica_loss() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn journal_leaders_move_to_the_writing_region() {
-    // With the default timeout, syncs of 200 ms cause one election after another, and too few
-    // commits for a move.
+    // Use a longer election timeout. With the default, fsyncs of 200 ms cause one election after
+    // another, and too few transactions commit to trigger a leader move.
     let regions = ["region=east", "region=west", "region=north"];
     let options =
         regions.map(|region| with_locality(region).with(&["--min-election-timeout", "1s"]));
     let servers = forming::nodes_of(options.to_vec(), None);
-    // An election may abort the DDL.
+    // Retry on 40001, because an election may abort the DDL.
     let created = poll_async(LIMIT, || async {
         Some(bank::create(&servers[0]).await)
             .filter(|result| !result.as_ref().is_err_and(|error| sqlstate(error) == "40001"))
     });
     created.await.expect("in time").expect("the bank tables are created");
-    // Leader placement counts a region as writing only during seconds in which it makes five
-    // commits. Many writers share each fsync, so they reach that rate even on a slow disk.
+    // Leader placement counts a region as writing only during seconds in which the region makes at
+    // least five commits. Use many writers: they share each fsync, and so reach that rate even on a
+    // slow disk.
     let load = Load::start(&[&servers[2]; 8], &Arc::new(AtomicU64::new(1))).await;
     let moved = poll(LIMIT * 3, || (forming::leaders(&servers[0]) == [3; 4]).then_some(()));
     assert!(moved.is_some(), "{}", forming::status(&servers[0]));

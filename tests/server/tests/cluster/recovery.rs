@@ -18,7 +18,8 @@ fn recover(server: &Server, lost: &str, more: &[&str]) -> Finished {
     run(&server.data_directory(), &[&["cluster", "recover", "--lost", lost], more].concat())
 }
 
-/// Returns the plan of a dry run, once the survivors have detected the loss.
+/// Returns the recovery plan that a dry run of `quorate cluster recover` prints. Retries until the
+/// surviving nodes have detected the loss.
 fn plan(server: &Server, lost: &str) -> Value {
     let planned = || recover(server, lost, &["--dry-run", "--json"]);
     let plan = poll(LIMIT, || serde_json::from_str(&planned().stdout).ok());
@@ -100,7 +101,7 @@ fn recover_decommissions_a_lost_minority_without_confirmation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_restarts_a_survivor_whose_binary_was_removed() {
-    // A hard link needs the same file system.
+    // Create the folder next to the binary, because a hard link cannot cross file systems.
     let binary = program().canonicalize().expect("the program exists");
     let folder = tempfile::tempdir_in(binary.parent().expect("a folder")).expect("created");
     let installed = folder.path().join("installed");

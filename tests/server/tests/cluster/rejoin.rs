@@ -76,7 +76,7 @@ async fn first_node_rejoins_without_join_option_after_wipe_or_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_cluster_at_a_members_address_keeps_client_writes() {
+async fn wiped_node_that_took_writes_as_a_new_cluster_keeps_them_instead_of_rejoining() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[1].signal(Signal::STOP);

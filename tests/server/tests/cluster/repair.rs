@@ -39,7 +39,8 @@ fn wait_for_repair(server: &Server, dead: &[u64]) {
     assert!(repaired.is_some(), "{}\n{}", forming::status(server), server.log());
 }
 
-/// The statement must be idempotent: an election can leave its outcome unknown.
+/// Runs `statement`, and retries until it succeeds. The statement must be idempotent, because an
+/// election can leave its outcome unknown.
 async fn write(server: &Server, statement: &str) {
     let written = poll_async(LIMIT, || async {
         try_connect(server).await.ok()?.batch_execute(statement).await.ok()
@@ -52,7 +53,8 @@ async fn repair_lets_five_nodes_survive_three_successive_losses() {
     let mut servers = forming::nodes(5, &Options { adjudicators: Some(2), ..options() });
     write(&servers[4], "create table if not exists t (id int primary key)").await;
     for lost in 0..3 {
-        // Unlike a killed process, a frozen one leaves connections hanging.
+        // Freeze one of the nodes instead of killing it. Unlike a killed process, a frozen one
+        // leaves its connections hanging.
         match lost {
             1 => servers[lost].signal(Signal::STOP),
             _ => servers[lost].kill(),

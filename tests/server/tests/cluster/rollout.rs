@@ -67,7 +67,7 @@ impl Policy {
         command
     }
 
-    /// The report, after checking the exit code.
+    /// Runs the rollout, asserts that it exits with `code`, and returns its JSON report.
     fn run(&self, binary: &Path, options: &[&str], code: i32) -> Value {
         let output = self.command(binary).args(options).output().expect("runs");
         assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
@@ -109,7 +109,8 @@ fn managed_nodes(cluster: &Cluster, folder: &Path) -> String {
             "'{}' start --insecure --data-dir \"$1\" --sql-addr {sql} --http-addr {http} --node-addr {peer}",
             link.display()
         );
-        // Exit code 5: the old process still has the ports.
+        // The script retries the start while it exits with code 5, which means that the old process
+        // still has the ports.
         let text = format!(
             "kill $(cat \"$1/lock\"); flock \"$1/lock\" true\n\
              (while {start}; [ $? = 5 ]; do sleep 0.1; done) >> \"$1/../log\" 2>&1 &"
@@ -152,7 +153,8 @@ async fn rollout_upgrades_three_rings_under_load_and_rolls_back_a_broken_binary(
     let policy = Policy::write(&folder, &format!("{GATES}{rings}"));
     assert!(policy.run(&new, &["--dry-run"], 0)["plan"][0].to_string().contains("test: "));
 
-    // The second node dies, so the first has to be rolled back as well.
+    // With this binary the second node exits at its start, so the already upgraded first node has
+    // to be rolled back as well.
     let second = dev.nodes[1].data_directory();
     let die = format!("[ \"$3\" != '{}' ] || {{ echo out of luck; exit 1; }}", second.display());
     let dies = broken_binary(folder.path().join("dies"), &die);

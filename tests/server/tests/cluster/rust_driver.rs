@@ -16,7 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_postgres::IsolationLevel;
 
-/// Raises the silence timeout, so that a stall of a busy machine does not count as a node failure.
+/// The driver's configuration for tests. It has a longer silence timeout, so that a stall of a busy
+/// machine does not count as a node failure.
 fn config(address: SocketAddr) -> Config {
     let mut config = default_config(address);
     config.silence_timeout = config.timeout;
@@ -33,7 +34,7 @@ async fn server_with_table() -> Server {
     server
 }
 
-/// Inserts a row, and returns how often the body ran.
+/// Inserts a row in a retrying transaction, and returns how often the transaction's body ran.
 async fn insert(pool: &Pool) -> Result<u32, Error> {
     let runs = &AtomicU32::new(0);
     pool.transaction(|tx| async move {
@@ -53,7 +54,7 @@ async fn count(pool: &Pool) -> i64 {
 enum Cut {
     None,
     Request,
-    /// The request is lost, and the node's side stays open.
+    /// The proxy drops the COMMIT request, and leaves its connection to the node open.
     HalfOpen,
     Answer,
 }
@@ -104,7 +105,7 @@ async fn proxy_connection(
 }
 
 #[tokio::test]
-async fn lost_commit_is_applied_once_or_reported_as_unknown() {
+async fn driver_applies_an_interrupted_commit_once_or_reports_it_as_unknown() {
     let server = server_with_table().await;
     let (address, cut) = relay(server.sql_address()).await;
     let mut config = config(address);
@@ -127,7 +128,7 @@ async fn lost_commit_is_applied_once_or_reported_as_unknown() {
 }
 
 #[tokio::test]
-async fn failed_or_dropped_transaction_body_commits_nothing() {
+async fn driver_commits_nothing_if_the_transaction_body_fails_or_is_dropped() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
     (config.max_size, config.timeout) = (1, Duration::from_secs(3));
@@ -183,7 +184,7 @@ async fn pool_rolls_back_a_transaction_left_open_on_a_connection() {
 }
 
 #[tokio::test]
-async fn conflict_is_retried_at_the_configured_isolation_level() {
+async fn driver_retries_a_conflict_at_the_configured_isolation_level() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
     config.isolation = Some(IsolationLevel::Serializable);
@@ -200,7 +201,7 @@ async fn conflict_is_retried_at_the_configured_isolation_level() {
 }
 
 #[tokio::test]
-async fn silence_timeout_closes_a_frozen_node_but_not_a_slow_statement() {
+async fn driver_disconnects_from_a_frozen_node_but_waits_for_a_slow_statement() {
     let server = server_with_table().await;
     let pool = Pool::connect(default_config(server.sql_address())).await.unwrap();
     let connection = pool.writer().await.unwrap();
@@ -233,7 +234,8 @@ async fn reader_address_is_discovered_over_tls() {
         let pool = open(&server.password(), &parameters).await.unwrap();
         let query = "select pg_is_in_recovery()";
         assert_eq!(rows(&pool.writer().await.unwrap(), query).await, ["f"]);
-        // Until the reader address has answered a probe, the writer serves reads.
+        // Poll, because the pool sends reads to the writer address until the reader address has
+        // answered a health probe.
         let is_read_only =
             || async { (rows(&pool.reader().await.unwrap(), query).await == ["t"]).then_some(()) };
         assert!(poll_async(Duration::from_secs(60), is_read_only).await.is_some(), "{pool:?}");
@@ -245,7 +247,7 @@ async fn reader_address_is_discovered_over_tls() {
 }
 
 #[tokio::test]
-async fn split_reads_routes_by_statement_and_falls_back_to_the_writer() {
+async fn driver_routes_reads_to_a_reader_and_falls_back_to_the_writer() {
     let reader = free_address().to_string();
     let server = Server::start(Options::default().with(&["--reader-addr", &reader]));
     let client = connect(&server).await;
@@ -264,16 +266,18 @@ async fn split_reads_routes_by_statement_and_falls_back_to_the_writer() {
     }
 
     let read = "select is_reader from site";
-    // Until the reader address has answered a probe, the writer serves reads.
+    // Poll, because the pool sends reads to the writer address until the reader address has
+    // answered a health probe.
     let is_split = || async { ran_on_reader(&pool, read).await.then_some(()) };
     assert!(poll_async(Duration::from_secs(60), is_split).await.is_some(), "{pool:?}");
     assert!(!ran_on_reader(&unsplit, read).await);
     assert!(!ran_on_reader(&pool, "select pg_is_in_recovery()").await, "an unlisted function");
 
-    // The view's write fails on the reader, and is applied once on the writer.
+    // Reading the view `visit` performs a write. That fails on the reader, so the pool repeats the
+    // query on the writer, where the write is applied once.
     assert!(!ran_on_reader(&pool, "select is_reader from visit").await);
     pool.simple_query("select 1; insert into t values (2)").await.unwrap();
-    // Spawning requires the future to be `Send`.
+    // Spawn the statement as a task, which checks that its future is `Send`.
     let insert =
         tokio::spawn(async move { pool.execute("insert into t values ($1)", &[&3]).await });
     assert_eq!(insert.await.unwrap().unwrap(), 1);

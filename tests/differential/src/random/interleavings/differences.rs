@@ -31,8 +31,8 @@ impl Difference<'_> {
             || self.is_cursor_on_replaced_row()
     }
 
-    /// Whether the servers may differ only in the order in which the statement visits its rows and
-    /// constraints. SQL does not specify that order.
+    /// Whether the difference between the servers may be explained by the order in which the
+    /// statement visits its rows and checks its constraints. SQL does not specify that order.
     fn is_order_of_checks(&self) -> bool {
         let is_stopped = |status: &Status| {
             let is_data_error = |code: &str| code.starts_with("22") || code.starts_with("23");
@@ -44,9 +44,9 @@ impl Difference<'_> {
                 || (one_waits && self.hides_conflicts()))
     }
 
-    /// Whether the difference may come from the locks that another session's waiting statement
-    /// holds. These can differ between the servers, because the order of visiting rows is
-    /// unspecified.
+    /// Whether the difference may be caused by the row locks that another session's statement took
+    /// before it began to wait. The two servers may have locked different rows, because SQL does
+    /// not specify the order in which rows are visited.
     fn is_lock_of_waiting_statement(&self) -> bool {
         self.waiter.map(|waiter| waiter.step.session).is_some_and(|waiter| {
             waiter != self.step.session
@@ -72,8 +72,8 @@ impl Difference<'_> {
                 || matches!(self.quorate.sqlstate(), Some("23505" | "23503")))
     }
 
-    /// Whether a server waits on a deferrable unique constraint or an exclusion constraint. In
-    /// Quorate, checking these locks a range of the index and compares only committed rows.
+    /// Whether a server waits on a deferrable unique constraint or an exclusion constraint. Quorate
+    /// checks such a constraint by locking a range of the index and comparing only committed rows.
     fn is_wait_for_deferrable_key_or_exclusion(&self) -> bool {
         let setup = &self.schedule.setup;
         (setup.contains("exclude using") || setup.contains("unique deferrable"))

@@ -1,10 +1,10 @@
-//! Tracks the transactions of a round's sessions from the server's answers.
+//! Tracks the state of each session's transaction, based on the server's answers.
 
 use super::schedule::Step;
 use crate::wire::Answer;
 
-/// Starts an SQL comment that states how much the statement adds to the counters for each row that
-/// it changes.
+/// The prefix of an SQL comment in a generated statement. The comment states how much the statement
+/// adds to the counters for each row that it changes.
 const ADDS: &str = "/* adds ";
 
 #[derive(Clone, Default)]
@@ -13,7 +13,8 @@ pub struct Transaction {
     /// The statements that changed or locked rows, or may have, including those that were rolled
     /// back to a savepoint.
     pub statements: String,
-    /// How many commits preceded the transaction's latest DECLARE.
+    /// The number of transactions that had committed, in any session, when this transaction last
+    /// declared a cursor.
     pub commits_before_cursor: usize,
     added: i64,
     /// The name of each savepoint, and the value of `added` when the savepoint was set.
@@ -21,9 +22,9 @@ pub struct Transaction {
 }
 
 pub struct History {
-    /// One for each session.
+    /// The current transaction of each session.
     pub open: Vec<Transaction>,
-    /// The statements of each acknowledged commit, in order.
+    /// The statements of each transaction whose commit was acknowledged, in commit order.
     pub commits: Vec<String>,
     /// The sum that the acknowledged commits added to the counters.
     pub total: i64,
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn only_acknowledged_commits_count() {
+    fn expected_counter_total_includes_only_acknowledged_commits() {
         let add = ("update /* adds -2 */", Some("UPDATE 3"), b'T');
         assert_eq!(total(&[add, ("commit", Some("COMMIT"), b'I')]), -6);
         assert_eq!(total(&[add, ("commit", Some("ROLLBACK"), b'I')]), 0);
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn rollback_to_savepoint_discards_later_amounts() {
+    fn expected_counter_total_excludes_updates_rolled_back_to_a_savepoint() {
         let add = ("update /* adds 1 */", Some("UPDATE 1"), b'T');
         let savepoint = ("savepoint a", Some("SAVEPOINT"), b'T');
         let release = ("release a", Some("RELEASE"), b'T');

@@ -1,4 +1,4 @@
-//! Runs the steps of a schedule one at a time, and checks each.
+//! Runs the steps of a schedule one at a time, and checks the result of each.
 //!
 //! At most one session waits for a lock, and its later steps are deferred until it resumes. A
 //! second statement that waits is cancelled, because two waiters would race when their locks are
@@ -26,20 +26,20 @@ pub struct Report {
     pub diverged: usize,
     /// The steps of the last episode in the order in which they ran, with their results.
     pub log: Vec<String>,
-    /// The kind of the finding that has ended the round.
+    /// The kind of failure that ended the round, if any.
     pub finding: Option<&'static str>,
 }
 
 #[derive(Clone)]
 pub struct Waiter {
     pub step: Step,
-    /// How many commits preceded the wait.
+    /// The number of transactions that had committed when the wait began.
     pub commits_before: usize,
 }
 
 /// Why an episode ends before its last step.
 enum Stop {
-    /// After an accepted difference, the servers are in different states.
+    /// The servers differed in a known and accepted way, and are now in different states.
     Diverged,
     Finding(&'static str),
     /// A connection or the observer has failed.
@@ -59,14 +59,15 @@ struct Round<'a> {
     queue: VecDeque<Step>,
     waiter: Option<Waiter>,
     history: History,
-    /// Sessions whose transaction waited for a lock while another replaced rows. Such a transaction
-    /// may have matched different rows in Quorate than in PostgreSQL.
+    /// Sessions whose transaction waited for a lock while another transaction changed primary keys,
+    /// or deleted and reinserted rows. The waiting transaction may have matched different rows in
+    /// Quorate than in PostgreSQL.
     uncertain: BTreeSet<usize>,
     report: Report,
 }
 
-/// Compares Quorate with `postgres` if there is one, and otherwise checks the invariants after each
-/// transaction.
+/// Runs the episodes of one round. If `postgres` is given, Quorate's results are compared with
+/// PostgreSQL's. Otherwise the schedule's invariants are checked after each transaction.
 pub fn run(
     schedule: &Schedule,
     episodes: &[Episode],
@@ -122,8 +123,8 @@ impl Round<'_> {
         if self.waiter.is_some() {
             return Err(self.finding("a session waits although no other is in a transaction", ""));
         }
-        // Without PostgreSQL, `check_tables` has already checked the invariants after the last
-        // step.
+        // Check the invariants at the end only when comparing with PostgreSQL. Otherwise
+        // `check_tables` has already checked them after the last step.
         if self.postgres.is_some() { self.check_invariants() } else { Ok(()) }
     }
 

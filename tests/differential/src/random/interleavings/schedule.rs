@@ -10,15 +10,16 @@ use crate::random::grammar::Grammar;
 /// The role that all sessions use, except for the administrator's session.
 pub const ROLE: &str = "diff_interleavings_user";
 const FOLDER: &str = "tests/differential/interleavings";
-/// Consecutive seeds cycle through these topics.
+/// The topics of the generated schedules. Consecutive seeds cycle through them.
 const TOPICS: [&str; 6] =
     ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
 /// The maximum number of interferences (statement sequences that other sessions run during an
 /// episode's main transaction). More would mostly make that transaction fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// Marks a step that a third session runs: neither the session of the main transaction, nor the one
-/// that runs the other steps of the same interference.
+/// An SQL comment that assigns a step to a third session. The step belongs to an interference, a
+/// statement sequence that runs during the main transaction. It runs neither in the main
+/// transaction's session nor in the session of the interference's other steps.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,10 +28,11 @@ pub struct Step {
     pub sql: String,
 }
 
-/// Steps that start from known rows, with no transaction open.
+/// A short sequence of statements in several sessions. It starts from known table contents, with no
+/// transaction open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Episode {
-    /// Replaces the rows of all tables.
+    /// The SQL that resets the rows of all tables before the episode's steps run.
     pub reset: String,
     pub steps: Vec<Step>,
 }
@@ -46,7 +48,8 @@ pub struct Client {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub setup: String,
-    /// The administrator's session has the index after the last client.
+    /// The client sessions. One more session, the administrator's, has the index after the last
+    /// client.
     pub clients: Vec<Client>,
     pub episodes: Vec<Episode>,
     /// The query for the rows of all tables.
@@ -58,7 +61,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// `only` names topics to use instead of all.
+    /// Generates a random schedule on one topic, which `seed` selects from `only`, or from all
+    /// topics if `only` is empty.
     pub fn generate(mode: Mode, only: &[String], seed: u64) -> Result<Schedule, String> {
         let topics: Vec<&str> = if only.is_empty() {
             TOPICS.to_vec()
@@ -90,7 +94,8 @@ impl Schedule {
         Ok(Schedule { setup, clients, episodes, contents, violations, total })
     }
 
-    /// The schema and the sessions' modes, which a finding prints before its steps.
+    /// Returns the schema and the sessions' concurrency modes as text. The report of a failure
+    /// prints this before the failing steps.
     pub fn describe(&self) -> String {
         let modes: Vec<&str> = self.clients.iter().map(|one| one.concurrency.as_str()).collect();
         format!("{};\n-- sessions from 0: {}, administrator", self.setup, modes.join(", "))
@@ -134,8 +139,8 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
     let mut timed: Vec<(usize, Step)> = Vec::new();
     timed.extend((0..).step_by(100).zip(transaction.into_iter().map(|sql| step(main, sql))));
     for (session, statements) in scripts.into_iter().enumerate() {
-        // Half of the time, cluster this session's steps around one statement of the main
-        // transaction. Many bugs need that, and uniformly random times rarely produce it.
+        // Half of the time, place all of this session's steps close to one statement of the main
+        // transaction. Many bugs need such timing, and uniformly random times rarely produce it.
         let step_time = random.random_range(1..=end / 100) * 100;
         let span = match random.random_bool(0.5) {
             true => (step_time - 100).max(100)..(step_time + 100).min(end),
@@ -156,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedules_are_deterministic_for_every_topic_and_mode() {
+    fn generated_session_interleavings_are_deterministic_for_every_topic_and_mode() {
         for mode in [Mode::Locking, Mode::Mixed] {
             for seed in 0..60 {
                 let schedule =

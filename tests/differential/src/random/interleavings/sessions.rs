@@ -41,8 +41,9 @@ impl Status {
         }
     }
 
-    /// PostgreSQL names only one of several sessions that share a row lock, so one common blocker
-    /// is enough.
+    /// Whether two servers report the same status for a statement. Two waits agree if they have one
+    /// blocker in common, because PostgreSQL names only one of several sessions that share a row
+    /// lock.
     pub fn agrees_with(&self, other: &Status) -> bool {
         match (self, other) {
             (Status::Waiting(own), Status::Waiting(others)) => !own.is_disjoint(others),
@@ -145,7 +146,8 @@ impl Sessions {
     /// Creates the schedule's tables, and connects its clients and the administrator.
     pub fn open(address: &Address, schedule: &Schedule) -> Result<Sessions, String> {
         let mut all = Sessions { observer: Side::open(address, SCHEMA)?, sessions: Vec::new() };
-        // The role is left over from the previous round, unless this is the first.
+        // Ignore an SQL error here: except in the first round, the role still exists from the
+        // previous round.
         all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
         all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
         all.grant_all()?;

@@ -120,7 +120,8 @@ impl Generator<'_> {
     /// A value that the column can be compared with.
     fn value(&mut self, column: &Column) -> String {
         match self.number(0..10) {
-            // A literal without a type would be read as an anonymous record.
+            // Do not use an untyped literal for the composite type `pair`, because it would be read
+            // as an anonymous record.
             0..3 if column.ty.name != "pair" => format!("'{}'", self.pick(column.ty.values)),
             0..5 => self.typed(column.ty),
             _ => {

@@ -1,6 +1,7 @@
-//! FROM clauses: tables, derived tables and joins.
+//! Generates FROM clauses: tables, derived tables and joins.
 //!
-//! `outer` holds the columns of enclosing queries, and of earlier items for a LATERAL one.
+//! The parameter `outer` holds the columns that a FROM item may refer to: those of enclosing
+//! queries and, for a LATERAL item, those of earlier items.
 
 use rand::seq::IndexedRandom;
 

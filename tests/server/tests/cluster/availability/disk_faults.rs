@@ -51,8 +51,8 @@ fn run_command(server: &Server, arguments: &[&str]) {
     assert!(output.status.success(), "{output:?}\n{}", server.log());
 }
 
-/// Three nodes, of which the first is the preferred leader of both journals, and a client of the
-/// second.
+/// Starts three nodes, of which the first is the preferred leader of both journals. Returns them
+/// with a client that is connected to the second node.
 async fn cluster(first: Options) -> (Vec<Server>, Client) {
     cluster_with(first, Options::default()).await
 }
@@ -68,13 +68,13 @@ async fn cluster_with(first: Options, others: Options) -> (Vec<Server>, Client) 
     (servers, client)
 }
 
-/// Inserts rows until the second node reports only leaders that satisfy `is_wanted`, then inserts
-/// one more.
+/// Inserts rows until the second node reports that the leader of every journal satisfies
+/// `is_wanted`. Then inserts one more row.
 async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64) -> bool) {
     let insert = "insert into t select coalesce(max(id), 0) + 1 from t on conflict do nothing";
     let write = || async {
         retry(client, insert).await;
-        // Limits the load.
+        // Pause between inserts to limit the load.
         tokio::time::sleep(Duration::from_millis(100)).await;
         let leaders = forming::leaders(&servers[1]);
         (leaders.len() == 2 && leaders.into_iter().all(&is_wanted)).then_some(())
@@ -115,8 +115,8 @@ async fn leader_steps_down_while_its_wal_sync_is_slow() {
     steps_down_and_returns("journal", 1_500).await;
 }
 
-/// The lock lease is longer than the test allows, so the row cannot be freed by its expiry. The
-/// test prints how long writes to the row were blocked.
+/// The lock lease is longer than the test's time limit, so the test cannot pass merely because the
+/// row lock expires. The test prints how long writes to the row were blocked.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     let syncs = DelayedSyncs::new();
@@ -128,7 +128,8 @@ async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     holder.batch_execute("begin; delete from t where id = 1").await.expect("locked");
     syncs.set("journal", HANG_MS);
     let stalled_at = Instant::now();
-    // The stall is detected only while a WAL write is pending.
+    // Write first to another row, because a node detects a stalled disk only while a WAL write is
+    // pending.
     retry(&client, "insert into t values (2) on conflict do nothing").await;
     retry(&client, "delete from t where id = 1").await;
     let pause = stalled_at.elapsed();

@@ -22,7 +22,8 @@ use tokio_postgres::Client;
 
 use super::{LIMIT, retry};
 
-/// Longer than every lease, and than the delay before leftovers are deleted.
+/// How long a node is paused. This is longer than every lease, and longer than the delay after
+/// which the leftovers of an abandoned change are deleted.
 const PAUSE: Duration = Duration::from_secs(9);
 const MODES: [&str; 2] = ["optimistic", "locking"];
 
@@ -36,7 +37,8 @@ const SWAP: &str = "lock table @; drop table @; alter table @_next rename to @";
 /// A statement that advances the transaction's snapshot, as any statement does in locking mode.
 const READ: &str = "select count(*) from ticks";
 
-/// The statements of each change, and the state that it leaves.
+/// The schema changes under test: the statements of each, and the result of the `STATE` query once
+/// it has been applied.
 const CHANGES: [(&[&str], &str); 8] = [
     (
         &[
@@ -109,7 +111,7 @@ impl Change {
             // another node may complete its background job.
             let is_refused = !is_last || code == "40001" && self.statements.len() > 1;
             self.outcome = if is_refused { Outcome::Refused } else { Outcome::Unknown };
-            // Fails only if the session has ended, which also releases its locks.
+            // The rollback fails only if the session has ended, which also releases its locks.
             let _ = self.client.batch_execute("rollback").await;
         }
     }
@@ -166,8 +168,9 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     let restarted = (paused + random.random_range(1..nodes.len())) % nodes.len();
     let mut changes = prepare(&nodes[paused], round).await;
 
-    // Each change runs its first `begun` statements before the pause. `interrupted` holds the
-    // position up to which it then runs while the node is paused.
+    // Each schema change executes its first `begun` statements before the node is paused.
+    // `interrupted` holds, for each change, the number of statements that it will have sent by the
+    // end of the pause.
     let mut interrupted = Vec::new();
     for change in &mut changes {
         let count = change.statements.len();
@@ -177,8 +180,9 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // A transaction on this node makes it apply the rows that the changes have committed ahead.
-    // After a clean stop, the node finds these rows at startup and treats them as orphaned.
+    // Commit on the node that is about to restart, so that it applies the rows that the running
+    // schema changes have written before their COMMIT. After a clean stop, the node finds these
+    // rows at startup and treats them as orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {
@@ -216,7 +220,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     for node in nodes.iter() {
         observers.push(recovered(node).await);
     }
-    // An open transaction can block the others, so they are all finished concurrently.
+    // Finish all schema changes concurrently, because the open transaction of one change can block
+    // the others.
     let finish = |task: tokio::task::JoinHandle<Change>| async move {
         let mut change = task.await.expect("no statement fails unexpectedly");
         change.run_to(change.statements.len()).await;

@@ -19,7 +19,8 @@ pub enum Fault {
     Reset,
 }
 
-/// Routes the traffic between two nodes that are yet to start through proxies.
+/// Sets up proxies for the traffic between two nodes, which must not have started yet. The returned
+/// sender selects the fault that the proxies inject.
 pub async fn link(mut ends: [&mut Options; 2]) -> watch::Sender<Fault> {
     let fault = watch::Sender::new(Fault::None);
     let addresses = ends.each_mut().map(|end| *end.node.get_or_insert_with(free_address));

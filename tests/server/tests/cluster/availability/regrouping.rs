@@ -7,11 +7,11 @@ use super::until;
 
 #[test]
 fn journal_leaders_move_to_one_node_after_separate_elections() {
-    // With the default timeout, each stall of an overloaded machine would scatter the leaders
-    // again.
+    // Use a long election timeout. With the default, every stall of an overloaded machine would
+    // cause elections that spread the leaders over the nodes again.
     let options = Options::adjudicators(8).with(&["--min-election-timeout=3s"]);
     let servers = forming::nodes(3, &options);
-    // Followers of an unresponsive leader campaign after random timeouts, so the journals elect
+    // Freeze the leader. Its followers campaign after random timeouts, so different journals elect
     // different nodes.
     servers[0].signal(Signal::STOP);
     until("one node leads all journals", || {

@@ -59,7 +59,7 @@ async fn witness_does_not_block_log_trimming() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resync_reaps_the_old_query_processors() {
+async fn storage_resync_leaves_no_zombie_query_processors() {
     let servers =
         two_nodes_and_a_witness(&["--max-journal-retention", "1MiB", "--qp-isolation", "process"]);
     let client = connect(&servers[0]).await;
@@ -100,7 +100,8 @@ async fn resync_waits_for_a_snapshot_source_and_restores_all_rows() {
     });
     assert!(absent.stop().success());
 
-    // The source can supply a snapshot, but there is no quorum until the resync is done.
+    // Replace the witness with `source`, which can supply a storage snapshot. The cluster then has
+    // no quorum until `absent` has finished its resync.
     witness.kill();
     source.spawn();
     absent.restart();

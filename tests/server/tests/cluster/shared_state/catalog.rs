@@ -17,7 +17,7 @@ const SCHEMA: &str = "
     create view glad as select id, name from item where m = 'glad'";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inheritance_extensions_and_bound_definitions_work_on_every_node() {
+async fn schema_objects_defined_on_one_node_work_on_every_node() {
     let servers = cluster();
     let clients = futures::future::join_all(servers.iter().map(connect)).await;
     for turn in 0..3 {

@@ -8,7 +8,7 @@ use tests::{Options, Server};
 
 use super::{run, value};
 
-/// Runs `quorate cert` on the node's own CA; its output if it succeeds.
+/// Runs `quorate cert` on the node's own CA. Returns the command's output if it succeeds.
 fn cert(server: &Server, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(program());
     command.arg("cert").arg("--certs-dir").arg(server.data_directory().join("certs"));

@@ -1,5 +1,6 @@
-//! sqlx's checked queries: the compiler asks the database of `DATABASE_URL` for the types of each,
-//! which `cargo sqlx prepare` does as well. `sqlx` has made the tables.
+//! Tests sqlx's compile-time checked queries. The compiler asks the database at `DATABASE_URL` for
+//! the types of each query, as `cargo sqlx prepare` does. The `sqlx` test program must have created
+//! the tables first.
 
 use sqlx::PgPool;
 
@@ -17,7 +18,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     .await?;
     assert_eq!(found.len(), 489);
     for row in found {
-        // What can be missing is known from the columns' definitions; of outer joins one tells it.
+        // sqlx infers nullability from the column definitions. The nullable side of an outer join
+        // has to be marked by hand, as in `"other?"`.
         let (note, name, other): (Option<String>, String, Option<String>) =
             (row.note, row.name, row.other);
         assert_eq!((note, name.as_str(), other), (None, "m", None));

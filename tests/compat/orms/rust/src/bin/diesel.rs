@@ -1,4 +1,5 @@
-//! diesel: migrations and queries: diesel URL, an empty database.
+//! Tests diesel's migrations and queries. Usage: `diesel URL`, where the URL names an empty
+//! database.
 
 use bigdecimal::BigDecimal;
 use diesel::dsl::{count_star, sum};

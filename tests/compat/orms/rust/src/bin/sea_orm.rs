@@ -1,4 +1,5 @@
-//! SeaORM: its migrator, schema builder and entities: sea_orm URL, an empty database.
+//! Tests SeaORM's migrator, schema builder and entities. Usage: `sea_orm URL`, where the URL names
+//! an empty database.
 
 use sea_orm::entity::prelude::*;
 use sea_orm::sea_query::{self, OnConflict};

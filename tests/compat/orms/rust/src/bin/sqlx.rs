@@ -1,5 +1,5 @@
-//! sqlx: migrations, and queries whose types are known when the program runs: sqlx URL, an empty
-//! database.
+//! Tests sqlx's migrations, and queries whose types are checked at run time. Usage: `sqlx URL`,
+//! where the URL names an empty database.
 
 use std::error::Error;
 
