@@ -2,8 +2,8 @@
 
 use protocol::transaction::ConflictClass;
 
-/// How a transaction is affected by another that has committed, or been voted for, on the same key
-/// since its `tau_start`.
+/// How a transaction is affected by a second transaction on the same key, if the second one
+/// committed, or received a yes vote, after the first one's `tau_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Free,
@@ -17,8 +17,9 @@ use Relation::{Conflict, Free, Later};
 /// The number of classes that the conflict history tracks: all but `Read`.
 pub(crate) const TRACKED_CLASSES: usize = 4;
 
-/// Rows are the transaction being validated; columns are the other one. Both follow the order of
-/// [`ConflictClass`]: exclusive, non-key update, delta, key share, read.
+/// The conflict matrix. The row is the conflict class of the transaction being validated, and the
+/// column is that of the other transaction. Rows and columns follow the order of [`ConflictClass`]:
+/// exclusive, non-key update, delta, key share, read.
 const TABLE: [[Relation; 5]; 5] = [
     [Conflict, Conflict, Conflict, Conflict, Later],
     [Conflict, Conflict, Conflict, Free, Later],

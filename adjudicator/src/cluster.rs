@@ -126,7 +126,8 @@ impl Cluster {
         floor
     }
 
-    /// The highest floor reported to this node so far. A new leader's floor may be in the future.
+    /// The highest floor (oldest accepted snapshot) that any shard has reported to this node so
+    /// far. A new leader's floor may be ahead of the clock.
     pub fn known_floor(&self) -> Timestamp {
         Timestamp(self.router.floor.load(Ordering::Relaxed))
     }
@@ -263,7 +264,7 @@ impl Cluster {
     pub async fn offer(&self, shard: ShardId, handover: Handover) {
         let Some(shard) = self.router.shards.get(shard.0 as usize) else { return };
         let (taken, done) = oneshot::channel();
-        // Both fail only if the shard's task has ended.
+        // The send and the receive below fail only if the shard's task has ended.
         let _ = shard.inbox.send(Request::Offer { handover: Arc::new(handover), taken }).await;
         let _ = done.await;
     }
@@ -388,7 +389,8 @@ impl Commit for Cluster {
     }
 }
 
-/// Deliveries from the crossbar resolve the votes whose decision message was lost.
+/// The shards use the crossbar's deliveries to learn the outcome of transactions that they voted
+/// for, in case the deciding shard's decision message was lost.
 impl DeliverySink for Cluster {
     fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
         let router = &self.router;

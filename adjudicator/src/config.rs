@@ -4,9 +4,10 @@
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp that needs it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// Replaces the stride, if it is smaller, when the ceiling is raised for a closed timestamp. A new
-/// leader commits nothing until its predecessor's ceiling has passed, so while there are readers, a
-/// failover takes between two thirds of this duration and all of it.
+/// When the ceiling is raised in order to close a timestamp, it is set this far above that
+/// timestamp, unless the normal distance (`stride_nanos`) is smaller. A new leader commits nothing
+/// until the previous leader's ceiling has passed. So while timestamps are being closed for
+/// readers, a failover takes between two thirds of this duration and all of it.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
 /// A shard votes only if its ceiling is at least this far ahead, so that the deciding shard has
 /// time to choose a commit timestamp under it.
@@ -16,9 +17,10 @@ pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
 /// How long a participant that has received no decision waits to learn the outcome from the
 /// journals. After this time it records the transaction's keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
-/// The number of appends allowed in flight grows by one for each multiple of this duration in the
-/// append latency. A commit then waits at most this long for its entry to be sent, even with a
-/// distant quorum, while a nearby quorum still gets few, large entries.
+/// The limit on appends in flight grows by one for each multiple of this duration in the measured
+/// append latency. With a distant quorum, a commit therefore waits at most this long for its
+/// journal entry to be sent. With a nearby quorum the limit stays low, so entries are few and
+/// large.
 pub const ENTRY_NANOS: u64 = 1_000_000;
 /// The upper limit on appends in flight, at any latency.
 pub const IN_FLIGHT_MAX: usize = 64;
@@ -57,12 +59,14 @@ pub struct Config {
     pub max_batch_bytes: usize,
     /// The maximum number of waiting requests to close a timestamp.
     pub max_close_requests: usize,
-    /// The size limits for the keys and for the outcomes in a handover. The oldest are left out.
+    /// The size limits for the conflict history's keys and for the transaction outcomes in a
+    /// handover. Beyond a limit, the oldest entries are left out.
     pub max_handover_key_bytes: usize,
     pub max_handover_outcome_bytes: usize,
     /// Seeds the conflict history's hash function.
     pub hash_seed: u64,
-    /// A rule to disable. It takes effect only in builds with debug assertions.
+    /// A protocol rule to break on purpose, for mutation tests. It takes effect only in builds with
+    /// debug assertions.
     pub mutation: Option<Mutation>,
 }
 
@@ -111,9 +115,10 @@ pub enum Mutation {
     IgnoreTauMax,
     /// Replies *committed* before the append is durable.
     AcknowledgeBeforeDurable,
-    /// Treats a vote that gets no decision as aborted.
+    /// A shard that has voted for a transaction and receives no decision treats the transaction as
+    /// aborted.
     AbortOnLostDecision,
-    /// Issues the last timestamp again.
+    /// The shard gives a new commit the same timestamp as the previous one.
     ReuseTimestamp,
     /// Skips the conflict check for written keys.
     SkipWriteCheck,
@@ -121,14 +126,15 @@ pub enum Mutation {
     CloseAboveCeiling,
     /// Closes a timestamp while entries at or below it are in flight.
     CloseOverInFlight,
-    /// Commits at or below a closed timestamp that it has pushed.
+    /// The leader commits at or below a closed timestamp that it has already pushed to other nodes.
     ForgetPushedTimestamp,
     /// Decides a repeated request again.
     ForgetOutcomes,
     /// Sends an abort to the participants although a predecessor may have committed the
     /// transaction.
     AbortWithoutAuthority,
-    /// Hands over while the outcome of a vote is still open.
+    /// The leader sends its handover to its successor while a transaction that it voted for is
+    /// still undecided.
     HandOverOpenVotes,
     /// Adopts a handover although another node has been the leader since it was sent.
     AdoptFromAnyTerm,

@@ -54,7 +54,8 @@ impl Entry {
     }
 }
 
-/// A history entry in a handover.
+/// One key's entry in the conflict history, in the form that is sent to the next leader in a
+/// handover.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct KeyHistory {
     key: Bytes,
@@ -82,7 +83,8 @@ pub struct ConflictHistory {
     seed: u64,
     sorted_index: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
-    /// The last commit in each group of tables; empty until the first commit.
+    /// The timestamp of the last commit in each group of tables. The vector is empty until the
+    /// first commit.
     table_commits: Vec<Timestamp>,
 }
 
@@ -376,7 +378,8 @@ impl ConflictHistory {
                 break;
             }
             let home = self.entries[slot.entry as usize].hash as usize & mask;
-            // A slot may move back unless its home position lies between the gap and the slot.
+            // Backward-shift deletion: move this slot's entry into the gap, unless its home
+            // position (where its hash points) lies between the gap and the slot.
             if (at.wrapping_sub(home) & mask) >= (at.wrapping_sub(gap) & mask) {
                 self.slots[gap] = slot;
                 gap = at;
@@ -525,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn sorted_index_is_dropped_without_range_checks() {
+    fn conflict_history_drops_its_sorted_index_without_range_checks() {
         let mut history = ConflictHistory::new(8, 1);
         history.record(b"a", ConflictClass::Exclusive, Timestamp(5), writer_id(1), Timestamp::ZERO);
         assert!(history.check_range(b"a", b"b", Timestamp(4)).is_some());

@@ -17,9 +17,10 @@ use crate::schema_history;
 /// The state of a vote's fences, which depends on whether the deciding shard's decision is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// Conflicting transactions wait or abort.
+    /// The shard is waiting for the decision. Conflicting transactions wait or abort.
     Held,
-    /// No decision arrived by `tau_max`, so the keys count as written at `tau_max`.
+    /// The deciding shard's decision did not arrive by `tau_max`, so this shard assumes that the
+    /// transaction wrote its keys at `tau_max`.
     Assumed,
 }
 

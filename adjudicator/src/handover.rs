@@ -37,7 +37,7 @@ use crate::schema_history::TableHistory;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handover {
     pub(crate) term: u64,
-    /// The journal's last entry.
+    /// The position of the journal's last entry when the leader stepped down.
     pub(crate) position: Position,
     pub(crate) floor: Timestamp,
     pub(crate) highest_used: Timestamp,
@@ -52,8 +52,8 @@ pub(crate) enum Stage {
     #[default]
     Inactive,
     Draining,
-    /// The handover has been output. The adjudicator does not try to lead again until the transfer
-    /// ends.
+    /// The adjudicator has stepped down and output its handover for the next leader. It does not
+    /// try to lead again until the leader transfer ends.
     SteppedDown,
 }
 
@@ -67,8 +67,9 @@ pub(crate) struct Transfer {
     pub(crate) has_adopted: bool,
     /// The handover from the leader that this adjudicator is about to succeed.
     pub(crate) offered: Option<Arc<Handover>>,
-    /// Set if this adjudicator answered a status query with *unknown* while it was not the leader.
-    /// The node that asked then searches storage for the commit up to the next leader's floor, so
-    /// that floor must be at or above all earlier commits.
+    /// Whether this adjudicator has answered a status query with *unknown* while it was not the
+    /// leader. The node that asked then searches storage for the commit, up to the next leader's
+    /// floor. So if this adjudicator becomes that leader, its floor must be at or above all earlier
+    /// commits.
     pub(crate) has_answered_unknown: bool,
 }

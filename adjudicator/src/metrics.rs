@@ -71,7 +71,8 @@ impl Metrics {
             Outcome::Refused(Refusal::Fenced { .. }) => &self.fenced,
             Outcome::Refused(Refusal::Expired) => &self.expired,
             Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => &self.unavailable,
-            // Refused before it reaches an adjudicator.
+            // These refusals happen before a request reaches an adjudicator, so they are not
+            // counted here.
             Outcome::Refused(Refusal::KeyTooLong { .. } | Refusal::ReadOnly) => return,
         };
         counter.increment(1);

@@ -1,7 +1,8 @@
 //! Recent transaction outcomes, so that a repeated request gets the same answer.
 //!
-//! Evicting an outcome must not let the transaction run again. So each outcome carries the floor
-//! that refuses the transaction after the eviction.
+//! Evicting an outcome must not let the transaction run again. So each outcome carries a timestamp
+//! to which the shard raises its floor (the oldest snapshot that it accepts) on eviction. A
+//! repeated request is then refused as too old.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -14,9 +15,10 @@ use serde::{Deserialize, Serialize};
 /// appended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
-    /// The transaction is waiting, collecting votes, or voted for by this shard.
+    /// The transaction is undecided: it is waiting, or this shard is collecting votes for it or has
+    /// voted for it.
     Running,
-    /// Decided; the append is in flight.
+    /// The shard has decided to commit the transaction, and its journal append is in flight.
     Appending {
         tau_commit: Timestamp,
     },
@@ -24,18 +26,20 @@ pub enum Record {
         tau_commit: Timestamp,
     },
     Refused(Box<Refusal>),
-    /// The append may or may not survive.
+    /// The result of the transaction's journal append is unknown, so it may or may not have
+    /// committed.
     Unknown {
         tau_commit: Timestamp,
     },
-    /// This shard was only a participant, and has finished its part.
+    /// Another shard decides the transaction. This shard has only voted on it, and has nothing more
+    /// to do.
     OtherShardDecides {
         deciding_shard: ShardId,
     },
 }
 
-/// An outcome in a handover. When the outcome is evicted, the adjudicator's floor must rise to
-/// `floor`.
+/// A finished transaction's outcome, as sent to the next leader in a handover. When an adjudicator
+/// evicts the outcome, it must raise its own floor to `floor`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Finished {
     pub id: TransactionId,
@@ -146,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn evicting_an_outcome_returns_its_floor() {
+    fn evicting_a_transaction_outcome_returns_the_new_snapshot_floor() {
         let mut outcomes = Outcomes::new(2);
         outcomes.begin(id(1));
         for number in 1..=2 {

@@ -34,20 +34,24 @@ use crate::timestamp_lead::{Quantile, Readers};
 const WIRE_VERSION: u8 = 1;
 /// How often a node with readers renews its subscription.
 const RENEWAL: Duration = Duration::from_secs(1);
-/// The number of renewal intervals without a new transaction after which a node stops subscribing.
+/// A node stops subscribing to closed timestamps after this many `RENEWAL` intervals without a new
+/// transaction.
 const IDLE_RENEWALS: u32 = 4;
-/// How long a subscription lasts.
+/// How long a node's subscription to closed timestamps lasts unless it is renewed.
 const SUBSCRIPTION_MS: u64 = 3_000;
-/// The estimated push delay is a high quantile: this many of the last 16 pushes were faster.
+/// The delay of pushed closed timestamps is estimated as a high quantile: the sample that is slower
+/// than this many of the last 16.
 const DELAY_QUANTILE: usize = 14;
-/// A watermark that is less than this far ahead of the clock is renewed, because the clock is about
-/// to pass it. On a busy node the renewal takes about this long.
+/// If the watermark is less than this far ahead of the clock, later timestamps are closed in
+/// advance, because the clock is about to pass the watermark. On a busy node, closing them takes
+/// about this long.
 const EXPIRY_NANOS: u64 = 500_000;
 
 /// A one-way message between nodes. The variant order is part of the wire format.
 #[derive(Debug, Serialize, Deserialize)]
 enum PushMessage {
-    /// The sender has readers. Includes the measured delay of the receiver's pushes, if known.
+    /// The sender is running transactions and wants the receiver to push closed timestamps.
+    /// Includes the measured delay of the receiver's pushes, if known.
     Subscribe { delay_nanos: Option<u64> },
     /// Closed timestamps, with the sender's `earliest` clock reading from just before it closed
     /// them.
@@ -74,18 +78,22 @@ pub struct ClosedTimestampPusher {
     sink: Arc<dyn ClosedTimestampSink>,
     readers: Mutex<Readers>,
     push_now: Notify,
-    /// Whether any subscriber is distant.
+    /// Whether any subscribed node receives the pushed closed timestamps with a delay of at least
+    /// `NEAR_NANOS`.
     has_distant_readers: watch::Sender<bool>,
     /// The other nodes that are subscribed.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
     /// The delay with which each leader's pushes arrive at this node.
     delay: Mutex<BTreeMap<u64, Quantile>>,
-    /// Whether a transaction has begun since the last renewal.
+    /// Whether a transaction has begun on this node since it last renewed its subscriptions to
+    /// closed timestamps.
     has_new_readers: AtomicBool,
     reader_started: Notify,
-    /// Signals the first delay measurement for a leader.
+    /// Notified when the delay of a leader's pushed closed timestamps has been measured for the
+    /// first time.
     measured: Notify,
-    /// The last watermark for which a renewal was requested.
+    /// The last watermark for which `renew_if_expiring` has requested that later timestamps be
+    /// closed.
     expiring: AtomicU64,
     renewal: Notify,
     started: Instant,
@@ -137,9 +145,9 @@ impl ClosedTimestampPusher {
         self.cluster.known_floor()
     }
 
-    /// Called with the watermark that a reader has seen. If the clock is about to pass that
-    /// watermark and this node leads all journals, it closes further timestamps now, so that later
-    /// readers do not wait.
+    /// Called with the watermark that a transaction has seen. If the clock is about to pass that
+    /// watermark and this node leads all journals, later timestamps are closed now, so that new
+    /// snapshots do not have to wait for that.
     pub fn renew_if_expiring(&self, watermark: Timestamp) {
         let now = self.clock.now().latest;
         if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
@@ -159,7 +167,7 @@ impl ClosedTimestampPusher {
         }
     }
 
-    // ----- the reader's side -----
+    // ----- the subscribing node's side -----
 
     async fn subscribe_loop(self: Arc<Self>) {
         loop {
@@ -172,7 +180,8 @@ impl ClosedTimestampPusher {
                     break;
                 }
                 self.subscribe_to_leaders();
-                // A first delay measurement ends the wait early, so that the leader learns of it.
+                // Wait until the subscription must be renewed. The first measurement of the push
+                // delay ends the wait early, so that the next renewal tells the leader about it.
                 let _ = tokio::time::timeout(RENEWAL, self.measured.notified()).await;
             }
         }
@@ -207,16 +216,18 @@ impl ClosedTimestampPusher {
         drop(delay);
         self.sink.push(closed);
         if is_first {
-            // The leader needs the measured delay to choose its push interval.
+            // Wake the subscription loop, so that it sends the measured delay to the leader, which
+            // needs it to choose its push interval.
             self.measured.notify_one();
         }
     }
 
     // ----- the leader's side -----
 
-    /// Pushes at once after a commit on behalf of another node. That node needs closed timestamps
-    /// from all other journals before it can read its commit, so this saves it a round trip. With
-    /// distant readers, pushes are already frequent.
+    /// Called after a commit that another node submitted, to push closed timestamps at once. That
+    /// node needs closed timestamps from all other journals before it can read its own commit, so
+    /// the push saves it a round trip. Does nothing if a subscriber is distant, because pushes are
+    /// then frequent anyway.
     pub(crate) fn on_remote_commit(&self) {
         if !*self.has_distant_readers.borrow() {
             self.push_now.notify_one();
@@ -244,7 +255,8 @@ impl ClosedTimestampPusher {
                     has_changed
                 });
                 let closed_at = self.clock.now().earliest;
-                // Runs without readers too, so that the shards reset their timestamp lead to zero.
+                // Call this even if no node subscribes any more, so that the shards reset their
+                // timestamp lead to zero.
                 let closed = self.cluster.close_for_push(&readers).await;
                 if readers.is_empty() {
                     break;
@@ -253,7 +265,7 @@ impl ClosedTimestampPusher {
                     self.notify_all(&nodes, &PushMessage::Closed { closed_at, closed });
                 }
                 let pause = Duration::from_nanos(readers.interval());
-                // A new subscriber ends the wait early.
+                // Wait until the next push is due. A new subscriber ends the wait early.
                 let _ = tokio::time::timeout(pause, self.push_now.notified()).await;
             }
         }
@@ -306,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn push_decode_rejects_truncated_and_newer_messages() {
+    fn closed_timestamp_push_rejects_truncated_and_newer_messages() {
         let whole = encode(&PushMessage::Subscribe { delay_nanos: Some(7) }).expect("encodes");
         assert!(matches!(decode(&whole), Some(PushMessage::Subscribe { delay_nanos: Some(7) })));
         assert!((0..whole.len()).all(|length| decode(&whole.slice(..length)).is_none()));

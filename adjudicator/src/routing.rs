@@ -22,10 +22,10 @@ use crate::task::{Peers, Published, Request};
 /// How long a request waits for its shard to have a leader. The start of a transaction waits
 /// equally long.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval between leader lookups during that wait.
+/// The interval between leader lookups while a request waits for its shard to have a leader.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-/// The number of lookups for which a prepare waits until a participant has a leader. The election
-/// of a planned transfer takes fewer.
+/// How many times the sender of a prepare looks up a participating shard's leader while it waits
+/// for the shard to have one. The election in a planned leader transfer ends sooner.
 const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
@@ -112,7 +112,8 @@ impl Router {
                 if ![ShardLeader::Remote(node), ShardLeader::Unknown]
                     .contains(&remote.leader(shard))
                 {
-                    // After a planned transfer, the old leader's response may be about to arrive.
+                    // Another node leads now. Wait one more interval, because after a planned
+                    // transfer the old leader's response may be about to arrive.
                     return tokio::time::sleep(LEADER_CHANGE_POLL).await;
                 }
             }
@@ -149,8 +150,8 @@ impl Router {
     }
 
     /// Sends a transaction to the leader of its deciding shard. Retries while the shard has no
-    /// leader, or the node replies *not leader*. The participants may have sent their votes to that
-    /// wrong node too, so each retry also resends `prepares` to them.
+    /// leader, or the node replies *not leader*. The other participating shards may have sent their
+    /// votes to the same wrong node, so each retry also resends `prepares` to those shards.
     pub async fn decide(
         &self,
         shard: ShardId,
@@ -190,7 +191,8 @@ impl Router {
         }
     }
 
-    /// Sends a prepare to a participant, or returns it if the shard has no leader.
+    /// Sends a prepare message to a participating shard. If the shard has no leader, returns the
+    /// unsent message.
     pub async fn try_send_prepare(
         &self,
         to: ShardId,
@@ -200,7 +202,8 @@ impl Router {
             (ShardLeader::Remote(node), Some(remote)) => remote.send(node, to, message),
             (ShardLeader::Unknown, _) => return Some(message),
             _ => {
-                // A stopped participant cannot vote, so the deciding shard times out.
+                // The send fails only if the participant's task has stopped. That shard then never
+                // votes, and the deciding shard times out.
                 if let Some(shard) = self.shards.get(to.0 as usize) {
                     let _ = shard.inbox.send(Request::Message(message)).await;
                 }
@@ -259,8 +262,8 @@ impl Router {
         answer.await.unwrap_or(ShardStatus::Unknown)
     }
 
-    /// Asks every shard, because any of them may have decided the transaction. After `Forgotten`,
-    /// the outcome table in storage may still have the answer.
+    /// Looks up a transaction's status by asking every shard, because any of them may have decided
+    /// it. If the result is `Forgotten`, the outcome table in storage may still have the answer.
     pub async fn status(&self, id: TransactionId) -> TransactionStatus {
         let query = StatusQuery { id, tau_start: None };
         let mut found = TransactionStatus::Forgotten;

@@ -15,7 +15,7 @@ struct Changes {
     rows: Timestamp,
 }
 
-/// A table's entry in a handover.
+/// One table's last changes, in the form that is sent to the next leader in a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableHistory(TableId, Changes);
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn evicting_a_table_raises_the_floor_to_its_last_change() {
+    fn schema_history_eviction_raises_the_floor_to_the_tables_last_change() {
         let mut history = SchemaHistory::new(2);
         assert_eq!(history.record(Rows(TableId(1)), Timestamp(5)), None);
         assert_eq!(history.record(Rows(TableId(2)), Timestamp(6)), None);

@@ -30,7 +30,7 @@ use crate::timestamp_lead::Quantile;
 
 /// The capacity of a shard's inbox.
 pub(crate) const INBOX: usize = 8_192;
-/// The most requests in one batch.
+/// The maximum number of requests that the shard's task takes from its inbox at once.
 const BATCH: usize = 1_024;
 /// The delay before waiting for leadership again, after the journal returned an error.
 const LEAD_RETRY: Duration = Duration::from_millis(100);
@@ -40,8 +40,8 @@ const LEAD_RETRY: Duration = Duration::from_millis(100);
 const REJECTED_APPEND_PAUSE: Duration = Duration::from_millis(20);
 /// A wait for a timestamp rereads the clock this often, because the clock may step forward.
 const CLOCK_RECHECK: Duration = Duration::from_millis(250);
-/// `close_early` skips a commit timestamp that is more than this far ahead of the clock, because
-/// commits on the other shards would then have to wait until it has passed.
+/// `close_early` does not ask other shards to close a timestamp that is more than this far ahead of
+/// the clock, because their commits would then have to wait until it has passed.
 const CLOSE_EARLY_NANOS: u64 = 2_000_000;
 /// The delay of an outcome under fault injection.
 const INJECTED_DELAY: Duration = Duration::from_millis(50);
@@ -76,7 +76,8 @@ pub(crate) enum Request {
         at_least: Timestamp,
         reply: oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>,
     },
-    /// See [`Input::PushClosedTimestamp`].
+    /// Sets the timestamp lead, and asks for the highest timestamp that the shard can close without
+    /// waiting. See [`Input::PushClosedTimestamp`].
     PushClosedTimestamp {
         lead_nanos: u64,
         reply: oneshot::Sender<Option<PushedClosedTimestamp>>,
@@ -86,7 +87,8 @@ pub(crate) enum Request {
         up_to: Timestamp,
         committed: Arc<Vec<(TransactionId, Timestamp)>>,
     },
-    /// Starts a planned transfer, which lasts until the sender of `ended` is dropped.
+    /// Starts a planned leader transfer. The transfer lasts until the sender of the `ended` channel
+    /// is dropped.
     Drain {
         reply: oneshot::Sender<Arc<Handover>>,
         ended: oneshot::Receiver<()>,
@@ -103,12 +105,14 @@ pub(crate) enum Request {
 /// State that the task publishes, for reading without a request.
 #[derive(Default)]
 pub(crate) struct Published {
-    /// The number of unresolved votes. Deliveries reach the shard only while this is not zero.
+    /// The number of transactions that the shard has voted for and whose outcome it does not know
+    /// yet. The crossbar's deliveries are passed to the shard only while this is not zero.
     pub open_votes: AtomicUsize,
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so requests at
     /// or below it are answered from here.
     pub closed: Mutex<Option<ClosedTimestamp>>,
-    /// See [`Quantile::append_latency`].
+    /// The journal's measured append latency, from which the timestamp lead is chosen. See
+    /// [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
 }
 
@@ -131,7 +135,7 @@ pub(crate) struct ShardTask {
     next_token: u64,
     handover: Option<oneshot::Sender<Arc<Handover>>>,
     transfer_ended: Option<oneshot::Receiver<()>>,
-    /// The last append failed because another node leads or the journal is closed.
+    /// Whether the last append failed because another node leads or the journal is closed.
     deposed: bool,
     append_time: Quantile,
     published: Arc<Published>,
@@ -201,8 +205,9 @@ impl ShardTask {
                 () = pause(sleep), if sleep.is_some() => self.step(Input::Tick),
             }
             if requests.iter().any(|request| matches!(request, Request::Commit { .. })) {
-                // Tokio runs a woken task ahead of the queued ones. Yield, so that they can add
-                // their commits to the same entry.
+                // Tokio runs a newly woken task ahead of the tasks that are already queued. Yield,
+                // so that the queued tasks can submit their commits in time for the same journal
+                // entry.
                 tokio::task::yield_now().await;
                 let room = BATCH - requests.len();
                 requests.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room));
@@ -219,7 +224,9 @@ impl ShardTask {
     fn until(&self, at: Timestamp) -> Duration {
         let now = self.clock.now();
         let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
-        // While the clock steps forward, `latest` moves first and `earliest` follows soon.
+        // Shorten the sleep once the clock's upper bound (`latest`) nears `at`. When the clock
+        // steps forward, `latest` jumps first and `earliest` follows soon, so `left` would be too
+        // long.
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
@@ -330,8 +337,9 @@ impl ShardTask {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.machine.step(self.clock.now(), input, &mut outputs);
-        // Publish the count before a vote is sent, so that the delivery of its decision is not
-        // skipped.
+        // Publish the number of undecided votes before any vote is sent. The crossbar's deliveries
+        // skip a shard whose number is zero, so the shard could otherwise miss the voted
+        // transaction's commit.
         self.published.open_votes.store(self.machine.open_votes(), Ordering::SeqCst);
         for output in outputs.drain(..) {
             self.perform(output);

@@ -20,17 +20,22 @@
 use std::collections::{BTreeMap, VecDeque};
 
 const MILLI: u64 = 1_000_000;
-/// If even the quickest append takes this long, the voters are distant or the disks are slow.
+/// Journal appends count as slow if even the quickest recent one takes this long. The voters are
+/// then distant, or their disks are slow.
 const SLOW_NANOS: u64 = 4 * MILLI;
-/// A reader with a shorter delay counts as nearby, and requests closed timestamps on demand.
+/// A subscribing node counts as nearby if pushed closed timestamps reach it in less than this. A
+/// nearby node requests closed timestamps on demand, so it needs no frequent pushes.
 const NEAR_NANOS: u64 = 2 * MILLI;
-/// Reported delays are capped at this. No working cluster has a larger one.
+/// The upper limit for the network delay that a subscribing node reports. No working cluster has a
+/// larger delay.
 const DELAY_MAX: u64 = 1_000 * MILLI;
-/// The push interval is the delay divided by this, within the two bounds below.
+/// Closed timestamps are pushed this many times per network delay, at an interval between
+/// `INTERVAL_MIN` and `INTERVAL_MAX`.
 const PUSHES_PER_DELAY: u64 = 4;
 const INTERVAL_MIN: u64 = 2 * MILLI;
 const INTERVAL_MAX: u64 = 10 * MILLI;
-/// The push interval while all readers are nearby: just often enough to keep measuring the delay.
+/// The interval between pushes of closed timestamps while all subscribers are nearby. Such pushes
+/// serve only to keep measuring the delay.
 const INTERVAL_NEAR: u64 = 200 * MILLI;
 
 /// The size of the sample window. It is small, because latency changes abruptly when voters move.
@@ -56,10 +61,10 @@ impl Quantile {
         self.samples.push_back(sample);
     }
 
-    /// The append latency to use as the timestamp lead. If all recent appends were slow, this is
-    /// the quantile estimate; otherwise it is three quarters of the fastest sample. Fast commits
-    /// then never wait for a timer, whose granularity would dominate their latency, and CPU
-    /// contention is not mistaken for network distance.
+    /// The journal append latency to use as the timestamp lead. If all recent appends were slow,
+    /// this is the quantile estimate. Otherwise it is three quarters of the fastest sample, for two
+    /// reasons: a fast commit should never wait for a timer, whose granularity would dominate its
+    /// latency, and appends delayed by CPU contention must not be mistaken for a distant quorum.
     pub fn append_latency(&self) -> Option<u64> {
         match self.samples.iter().copied().min()? {
             SLOW_NANOS.. => self.estimate(),
@@ -74,20 +79,23 @@ impl Quantile {
     }
 }
 
-/// A node that subscribes to pushes.
+/// A node that has subscribed to the closed timestamps that this node pushes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Subscriber {
     /// The expiry of the subscription, in milliseconds on the caller's clock.
     until_ms: u64,
-    /// The delay that the subscriber has measured; `None` before the first push.
+    /// How long pushed closed timestamps take to reach the subscriber, as measured by it. `None`
+    /// before the first push.
     delay: Option<u64>,
 }
 
-/// The nodes that currently have readers, including this one.
+/// The nodes that currently want closed timestamps pushed because they are running transactions.
+/// This node can be one of them.
 #[derive(Clone, Debug, Default)]
 pub struct Readers {
     by_node: BTreeMap<u64, Subscriber>,
-    /// Until when this node counts as having readers; zero if it has none.
+    /// Until when this node itself wants closed timestamps for its transactions; zero if it wants
+    /// none.
     local_until_ms: u64,
 }
 
@@ -100,7 +108,8 @@ impl Readers {
         before.is_none_or(|before| before.delay.is_none() && delay.is_some())
     }
 
-    /// Notes readers on this node, which need no messages. Returns `true` if it had none before.
+    /// Records that this node itself wants closed timestamps until `until_ms`, which needs no
+    /// subscription message. Returns `true` if it did not want them before.
     pub fn note_local_readers(&mut self, until_ms: u64) -> bool {
         std::mem::replace(&mut self.local_until_ms, until_ms) == 0
     }
@@ -118,7 +127,8 @@ impl Readers {
         self.by_node.keys().copied().collect()
     }
 
-    /// The longest push delay that a subscriber has reported; `None` if all readers are nearby.
+    /// The longest delay of pushed closed timestamps that a subscriber has reported. `None` if no
+    /// reported delay reaches `NEAR_NANOS`.
     pub fn longest_delay(&self) -> Option<u64> {
         let known = self.by_node.values().filter_map(|subscriber| subscriber.delay);
         known.max().filter(|delay| *delay >= NEAR_NANOS)
@@ -134,8 +144,8 @@ impl Readers {
         }
     }
 
-    /// The timestamp lead for a journal with this append latency. Zero without a measurement or
-    /// without readers.
+    /// The timestamp lead for a journal whose append latency is `append`. Zero if the latency has
+    /// not been measured, or if no node is subscribed to closed timestamps.
     pub fn lead(&self, append: Option<u64>) -> u64 {
         append.filter(|_| !self.is_empty()).unwrap_or_default()
     }
@@ -146,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn estimate_ignores_old_samples_and_outliers() {
+    fn latency_quantile_ignores_old_samples_and_outliers() {
         let mut quantile = Quantile::new(8);
         assert_eq!(quantile.estimate(), None);
         (1..=16).for_each(|sample| quantile.add(sample));
@@ -167,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn lead_equals_append_latency_and_interval_follows_the_longest_delay() {
+    fn timestamp_lead_equals_append_latency_and_push_interval_follows_the_longest_delay() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, Some(12 * MILLI));
         assert_eq!(readers.interval(), 3 * MILLI);
@@ -177,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn nearby_readers_cause_a_lead_and_subscriptions_expire() {
+    fn nearby_subscribers_enable_the_timestamp_lead_and_subscriptions_expire() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, None);
         assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
@@ -192,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn local_readers_cause_a_lead_until_they_expire() {
+    fn local_transactions_enable_the_timestamp_lead_for_a_limited_time() {
         let mut readers = Readers::default();
         assert_eq!((readers.is_empty(), readers.lead(Some(30 * MILLI))), (true, 0));
         assert!(readers.note_local_readers(1_000));

@@ -192,7 +192,8 @@ impl Adjudicator {
         }
     }
 
-    /// Refuses the waiting requests whose event satisfies `which`.
+    /// Refuses, with `refusal`, each waiting request for which `which` accepts the event that the
+    /// request waits for.
     pub(super) fn fail_waiting(
         &mut self,
         which: impl Fn(WaitFor) -> bool,
@@ -203,7 +204,8 @@ impl Adjudicator {
             std::mem::take(&mut self.waiting).into_iter().partition(|(event, _)| which(*event));
         self.waiting = still;
         for (_, waiter) in fail {
-            // The request has had no effect, so forget it. A retry may run it again.
+            // The waiting request has had no effect, so remove its outcome record. A retry of the
+            // request can then be processed again.
             self.outcomes.remove(&waiter.id());
             match waiter {
                 Waiter::Commit(request) => {

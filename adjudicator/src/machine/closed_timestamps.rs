@@ -64,7 +64,7 @@ impl Adjudicator {
         self.answer_close_requests(now, outputs);
     }
 
-    /// Answers every waiting close request whose conditions now hold.
+    /// Answers each waiting request to close a timestamp, if that timestamp can now be closed.
     pub(super) fn answer_close_requests(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.close_requests.is_empty() {
             return;
@@ -106,9 +106,10 @@ impl Adjudicator {
         }
     }
 
-    /// Closes the highest timestamp that delays no new commit, without waiting for the appends in
-    /// flight. The output includes the last commit in flight up to that timestamp, and the
-    /// receiving node waits for that commit before it relies on the closed timestamp.
+    /// Closes the highest timestamp that forces no new commit to wait, and does so without waiting
+    /// for the appends in flight. Instead, the output names the last in-flight commit at or below
+    /// the closed timestamp, and the receiving node relies on the closed timestamp only once that
+    /// commit has arrived.
     pub(super) fn close_for_push(
         &mut self,
         now: ClockReading,
@@ -151,8 +152,8 @@ impl Adjudicator {
         closed.plus_nanos(room) > self.ceiling
     }
 
-    /// Appends a ceiling one stride above `needed`. Only one such append is in flight at a time;
-    /// waiters that find the new ceiling too low raise it again.
+    /// Appends a new ceiling that is `stride_nanos` above `needed`. Only one ceiling append is in
+    /// flight at a time. A waiting request for which the new ceiling is too low raises it again.
     pub(super) fn raise_ceiling(
         &mut self,
         now: ClockReading,

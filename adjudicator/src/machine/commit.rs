@@ -229,8 +229,9 @@ impl Adjudicator {
         }
     }
 
-    /// Answers a coordinator whose reply was lost. *Not committed* is a guarantee, like an abort,
-    /// so without a definite record it needs abort authority.
+    /// Tells a coordinator whose reply was lost what became of its transaction. The answer *not
+    /// committed* must be final. So unless a recorded outcome proves it, it is given only if no
+    /// earlier or later leader can commit the transaction (`has_abort_authority`).
     pub(super) fn on_status_query(
         &mut self,
         now: ClockReading,
@@ -269,13 +270,15 @@ impl Adjudicator {
                 ShardStatus::OtherShardDecides { deciding_shard: *deciding_shard }
             }
             None => match query.tau_start {
-                // No leader has committed the transaction. Recording the refusal keeps it that way.
+                // No leader has committed the transaction. Record a refusal, so that a delayed
+                // commit request cannot commit it later.
                 Some(tau_start) if self.has_abort_authority(tau_start) => {
                     let record = Record::Refused(Box::new(Refusal::Expired));
                     self.record_outcome(id, record, tau_start.next());
                     ShardStatus::NotCommitted
                 }
-                // Raise the ceiling, so that the next query gets a final answer.
+                // The shard cannot yet guarantee that no later leader will commit the transaction.
+                // Raise the ceiling above `tau_start`, so that the next query gets a final answer.
                 Some(tau_start) if self.leading && tau_start >= self.floor => {
                     self.raise_ceiling(now, now.latest.max(tau_start.next()), outputs);
                     ShardStatus::InProgress

@@ -60,7 +60,7 @@ pub enum Output {
     Status { id: TransactionId, status: ShardStatus },
     /// Leadership is lost or uncertain: wait until the journal reports that this node leads.
     AwaitLeadership,
-    /// Send this state to the successor of a planned transfer.
+    /// Send this handover to the next leader, as part of a planned leader transfer.
     Handover(Arc<Handover>),
 }
 

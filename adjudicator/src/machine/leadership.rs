@@ -27,7 +27,7 @@ use crate::config::{IN_FLIGHT_MAX, Mutation};
 use crate::handover::Stage;
 use crate::outcomes::Record;
 
-/// The most orphaned appends whose late results are still awaited.
+/// The maximum number of appends from a lost leadership whose results are still awaited.
 const MAX_ORPHANED_APPENDS: usize = IN_FLIGHT_MAX;
 
 impl Adjudicator {
@@ -58,8 +58,9 @@ impl Adjudicator {
         self.leading = true;
     }
 
-    /// Steps down. Transactions that are not yet appended are refused, and those in flight become
-    /// unknown. The conflict history is dropped, because the next leader's floor covers it.
+    /// Steps down. Transactions that are not yet appended are refused, and those whose append is in
+    /// flight get an unknown outcome. The conflict history is dropped, because the next leader
+    /// refuses all snapshots that are old enough to need it.
     pub(super) fn on_leadership_lost(
         &mut self,
         reason: &Unavailability,

@@ -44,8 +44,9 @@ use crate::schema_history::SchemaHistory;
 struct PendingCommit {
     id: TransactionId,
     tau_commit: Timestamp,
-    /// If the journal refuses the append, the refusal is recorded with this timestamp. The floor
-    /// must rise to it when that record is evicted.
+    /// If the journal rejects the append, the transaction's refusal is recorded with this
+    /// timestamp. When that record is evicted, the shard's floor must rise to this timestamp, so
+    /// that a repeated request is still refused.
     floor_if_refused: Timestamp,
 }
 
@@ -119,8 +120,8 @@ pub struct Adjudicator {
     in_flight: VecDeque<(u64, PendingAppend)>,
     /// While this many appends are in flight, decided transactions accumulate in `batch`.
     max_in_flight: usize,
-    /// Appends that were in flight when leadership was lost. A late success still turns their
-    /// unknown outcomes into commits.
+    /// Appends that were in flight when this node lost the leadership. If such an append later
+    /// reports success, the outcomes of its transactions change from unknown to committed.
     orphaned_appends: VecDeque<(u64, Vec<PendingCommit>)>,
     next_number: u64,
     is_raising_ceiling: bool,
@@ -128,8 +129,8 @@ pub struct Adjudicator {
     close_requests: Vec<(u64, Timestamp)>,
     /// The current timestamp lead: how far commit timestamps run ahead of the clock.
     lead_nanos: u64,
-    /// The crossbar has reported all commits above this timestamp and up to `delivered_up_to`,
-    /// without a gap.
+    /// The shard has seen an unbroken sequence of crossbar deliveries for the timestamps above this
+    /// one and up to `delivered_up_to`.
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,

@@ -74,7 +74,8 @@ impl Adjudicator {
             return;
         }
         if self.is_draining() && prepare.deciding_part.is_some() {
-            // Not an abort: the coordinator sends the same request to the successor.
+            // Refuse with *not leader* and record no abort, because the coordinator resends the
+            // same request to the next leader.
             return reply(outputs, prepare.id, Outcome::Refused(Refusal::NOT_LEADER));
         }
         let has_room = self.fences.len() < self.config.max_prepared;
@@ -171,7 +172,8 @@ impl Adjudicator {
             Validation::Pass => {
                 let minimum =
                     now.earliest.max(prepare.tau_start.next()).max(self.highest_used.next());
-                // Leave room for the deciding shard's timestamp lead, assuming that it equals this
+                // Vote only if the ceiling, which bounds the vote, is high enough for the deciding
+                // shard's commit timestamp. That shard's timestamp lead is assumed to equal this
                 // shard's.
                 let needed = now.latest.plus_nanos(self.lead_nanos).max(minimum);
                 if self.ceiling < needed.plus_nanos(self.config.minimum_room_nanos) {
@@ -262,7 +264,8 @@ impl Adjudicator {
             Some(Record::Appending { tau_commit } | Record::Committed { tau_commit }) => {
                 Verdict::Committed { tau_commit: *tau_commit }
             }
-            // A predecessor may have committed a transaction that is below the floor.
+            // Send no decision for a transaction that was refused as too old, because a previous
+            // leader may have committed it.
             Some(Record::Refused(refusal)) if matches!(**refusal, Refusal::TooOld { .. }) => return,
             Some(Record::Refused(_)) => Verdict::Aborted,
             Some(Record::Unknown { .. } | Record::OtherShardDecides { .. }) => return,
@@ -281,8 +284,8 @@ impl Adjudicator {
         send_decision(&[vote.from], vote.id, verdict, outputs);
     }
 
-    /// Once all participants have voted yes, commits at a timestamp within all their ranges, or
-    /// aborts if there is none.
+    /// Does nothing until all participants have voted yes. Then commits at a timestamp that every
+    /// vote permits, or aborts if there is no such timestamp.
     fn decide_if_complete(
         &mut self,
         now: ClockReading,
@@ -350,7 +353,7 @@ impl Adjudicator {
         }
     }
 
-    // ----- the participant -----
+    // ----- a participating shard that votes but does not decide -----
 
     pub(super) fn on_decision(
         &mut self,
@@ -416,8 +419,9 @@ impl Adjudicator {
         self.record_schema(&prepared.part.schema, tau_commit);
     }
 
-    /// Handles expired votes. The deciding shard aborts; a participant assumes that the keys were
-    /// written at `tau_max`.
+    /// Handles the transactions that are still undecided at their deadline. If this is the deciding
+    /// shard, it aborts the transaction. Otherwise it assumes that the transaction wrote its keys
+    /// at `tau_max`.
     pub(super) fn expire_votes(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         while let Some(id) = self.fences.overdue(now.earliest) {
             let Some(prepared) = self.fences.get(&id) else { return };
@@ -435,17 +439,20 @@ impl Adjudicator {
                 self.highest_used = self.highest_used.max(tau_max);
                 self.retry_waiters(now, WaitFor::Fence(id), outputs);
             } else {
-                // The outcome has arrived neither from the deciding shard nor from the crossbar, so
-                // record the keys as written at `tau_max` for good.
+                // Neither the deciding shard nor the crossbar has reported the outcome. Assume that
+                // the transaction committed, and record its keys in the conflict history as written
+                // at `tau_max`.
                 self.resolve_vote(now, id, Verdict::Committed { tau_commit: tau_max }, outputs);
             }
         }
     }
 
-    /// Resolves votes from the crossbar's deliveries, in case their decisions were lost.
+    /// Learns from the crossbar's deliveries whether the transactions that this shard voted for
+    /// have committed, in case their decision messages were lost.
     ///
-    /// Deliveries are skipped while no vote is open. So a transaction counts as aborted only if a
-    /// gapless run of deliveries covers every timestamp that it could have.
+    /// This shard receives no deliveries while it has no undecided vote. So it treats a transaction
+    /// as aborted only if it has seen an unbroken sequence of deliveries that covers every commit
+    /// timestamp that the transaction could have.
     pub(super) fn on_delivered(
         &mut self,
         now: ClockReading,

@@ -22,9 +22,10 @@ impl Adjudicator {
         self.transfer.has_adopted
     }
 
-    /// Whether this adjudicator is the leader and no successor can start with a lower floor. After
-    /// a failed transfer this is false until the next append, because until then a successor could
-    /// still adopt the handover and its older floor.
+    /// Whether this adjudicator is the leader and no later leader can start with a lower floor
+    /// (oldest accepted snapshot). After a failed leader transfer this is false until the next
+    /// append, because until then another node could still adopt the handover, which holds an older
+    /// floor.
     pub fn is_established(&self) -> bool {
         self.leading && !self.is_revoking()
     }
@@ -74,14 +75,15 @@ impl Adjudicator {
 
     pub(super) fn on_handover(&mut self, handover: Arc<Handover>, outputs: &mut Vec<Output>) {
         if handover.term > self.last_term {
-            // An idle leader may not have noticed that it was deposed.
+            // Step down first if this node still considers itself the leader: an idle leader may
+            // not have noticed that it was deposed.
             self.on_leadership_lost(&Unavailability::LeadershipLost, outputs);
             self.transfer.offered = Some(handover);
         }
     }
 
-    /// Adopts the predecessor's handover if it covers everything before this leadership. Returns
-    /// whether it did.
+    /// Adopts the previous leader's handover if it is from the preceding term and reaches the
+    /// journal position at which this leadership starts. Returns whether it was adopted.
     pub(super) fn adopt(&mut self, leadership: Leadership) -> bool {
         let Transfer { offered, has_answered_unknown, given_in, .. } =
             std::mem::take(&mut self.transfer);
@@ -99,8 +101,9 @@ impl Adjudicator {
         self.floor =
             self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
         self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
-        // Drop this node's outcomes from earlier terms. They are safe to use only with the floor of
-        // an unplanned failover, which is higher than the floor adopted here.
+        // Replace this node's own outcomes from earlier terms with those of the handover. The old
+        // ones are safe to use only with the high floor that follows an unplanned failover, and the
+        // floor adopted here is lower.
         self.outcomes = Outcomes::new(self.config.max_outcomes);
         for Finished { id, record, floor } in outcomes {
             self.record_outcome(id, record, floor);
@@ -110,8 +113,9 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed transfer, appends a ceiling at once, which invalidates the handover that was
-    /// sent. Otherwise status queries would have to wait for some other request to cause an append.
+    /// After a failed leader transfer, appends a ceiling at once. Any append makes the handover
+    /// that was already sent unusable for a successor, and status queries wait for that. Otherwise
+    /// they would have to wait until some other request causes an append.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

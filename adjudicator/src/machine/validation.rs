@@ -25,7 +25,8 @@ pub(super) enum Validation {
     Wait(TransactionId),
 }
 
-/// Whether a transaction may hold fences on other shards while it waits on this one.
+/// Whether a transaction involves one shard or several. With several, it may hold fences on other
+/// shards while it waits on this one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     SingleShard,
@@ -114,7 +115,8 @@ impl Adjudicator {
         let older = (footprint.tau_start, footprint.id) < (holder.tau_start, holder.id);
         match (holder.phase, blocker.relation) {
             (_, Relation::Free) => Validation::Pass,
-            // The fenced key counts as written at `tau_max`, and every new commit timestamp is
+            // No decision arrived for the fence, so its key counts as written at `tau_max`. This
+            // transaction only has to commit later than that, and every new commit timestamp is
             // already above `tau_max`.
             (Phase::Assumed, Relation::Later) => Validation::Pass,
             (Phase::Held, _) if older => Validation::Wait(holder.id),
@@ -136,8 +138,9 @@ impl Adjudicator {
         self.leading && self.floor <= tau_start && tau_start < self.ceiling
     }
 
-    /// Whether the refusal must wait for a higher ceiling. Otherwise a successor could commit
-    /// another copy of the refused request.
+    /// Whether the shard must raise its ceiling above `tau_start` before it sends this refusal.
+    /// Otherwise a later leader could still accept that snapshot, and commit a duplicate of the
+    /// refused request.
     pub(super) fn must_raise_ceiling_to_abort(
         &self,
         tau_start: Timestamp,

@@ -209,8 +209,8 @@ async fn multi_shard_commit_appends_one_entry_to_one_journal() {
     let all: Vec<_> = fixture.journals.iter().flat_map(|journal| journal.transactions()).collect();
     assert_eq!(all.len(), 1);
     assert_eq!((all[0].writes.len(), all[0].tau_commit), (4, tau_commit));
-    // The next commit on the same keys passes at once, because the decisions were sent before the
-    // reply.
+    // A second commit on the same keys meets no fences, because the deciding shard sent its
+    // decisions to the other shards before it replied.
     committed(&fixture.cluster.commit(fixture.request(&keys)).await);
 }
 
@@ -257,7 +257,8 @@ async fn other_shards_close_the_timestamp_of_a_lone_commit_during_its_append() {
     let fixture = fixture(2);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
-    // Closing needs a ceiling, which the idle shard appends only on request.
+    // To close the timestamp, the idle shard 1 must first append a ceiling, which it does only when
+    // asked. So an entry in its journal shows that it was asked.
     let raised = async {
         while fixture.journals[1].entries.lock().is_empty() {
             tokio::task::yield_now().await;
@@ -283,7 +284,7 @@ async fn close_timestamp_rejects_the_far_future_and_unknown_journals() {
 }
 
 #[tokio::test]
-async fn ceilings_are_appended_once_per_stride_and_never_when_idle() {
+async fn adjudicator_appends_ceilings_only_as_needed_and_never_when_idle() {
     let fixture = fixture(2);
     fixture.cluster.shard_state(protocol::ShardId(0)).await.expect("the shard runs");
     assert!(fixture.journals.iter().all(|journal| journal.entries.lock().is_empty()));
@@ -297,7 +298,7 @@ async fn ceilings_are_appended_once_per_stride_and_never_when_idle() {
 }
 
 #[tokio::test]
-async fn unknown_append_is_reported_as_unknown_and_the_shard_resumes() {
+async fn append_with_unknown_result_gives_an_unknown_outcome_and_the_shard_resumes() {
     let fixture = fixture(1);
     let request = fixture.request(&[fixture.key(0, 0)]);
     let reason = "test".to_owned();
@@ -309,7 +310,7 @@ async fn unknown_append_is_reported_as_unknown_and_the_shard_resumes() {
 }
 
 #[tokio::test]
-async fn full_journal_refuses_and_leaves_the_shard_leading() {
+async fn full_journal_refuses_the_commit_and_the_shard_stays_leader() {
     let fixture = fixture(1);
     *fixture.journals[0].fail.lock() = Some(JournalError::Full);
     let outcome = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await;
@@ -400,8 +401,8 @@ async fn in_doubt_commit_is_resolved_from_storage() {
     assert_eq!(outcome, Some(Outcome::Committed { tau_commit }));
     let behind = |_| async { None };
     assert_eq!(fixture.cluster.resolve_in_doubt(&lost, behind).await, None);
-    // With pushed closed timestamps, storage may show a commit before its time. The commit wait
-    // still applies.
+    // Closed timestamps can run ahead of the clock, so storage may show a commit whose timestamp is
+    // still in the future. Resolving such a commit must still perform the commit wait.
     let tau_commit = Timestamp(fixture.clock.now().latest.0 + 50_000_000);
     let early = |_| async move { Some(Some(tau_commit)) };
     let outcome = fixture.cluster.resolve_in_doubt(&lost, early).await;
@@ -449,6 +450,9 @@ impl RemoteShards for OtherNode {
     }
 }
 
+/// A commit reaches the shard's leader on another node although the first leader lookups are stale,
+/// and is decided only once.
+///
 /// Checks: A1, F1
 #[tokio::test]
 async fn commit_finds_the_remote_leader_and_is_decided_once() {
@@ -525,7 +529,7 @@ impl ClosedTimestampSink for Renewals {
 }
 
 #[tokio::test]
-async fn only_an_expiring_watermark_is_renewed_and_only_once() {
+async fn later_timestamps_are_closed_once_and_only_when_the_clock_nears_the_watermark() {
     let now = Timestamp(1_000_000_000_000);
     let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
     let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);
@@ -548,7 +552,8 @@ async fn only_an_expiring_watermark_is_renewed_and_only_once() {
         (now.plus_nanos(2_000), 2),
     ] {
         pusher.renew_if_expiring(watermark);
-        // All tasks run on this thread, and none waits for a timer.
+        // Yielding is enough to let the shards finish their work: all tasks run on this thread, and
+        // none waits for a timer.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }

@@ -50,7 +50,7 @@ fn sent(adjudicator: &mut Adjudicator, commits: std::ops::Range<u8>) -> Vec<usiz
 }
 
 #[test]
-fn in_flight_limit_grows_with_append_latency() {
+fn limit_on_journal_appends_in_flight_grows_with_their_latency() {
     let config = Config { max_in_flight: 8, ..Config::default() };
     let mut adjudicator = Adjudicator::new(ShardId(0), Arc::new(config));
     let leadership = Leadership {

@@ -114,7 +114,7 @@ fn handover_preserves_conflicts_and_outcomes_across_successors() {
 }
 
 #[test]
-fn truncated_handover_raises_the_floor() {
+fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
     let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };
     let few_outcomes = Config { max_handover_outcome_bytes: 1_000, ..Config::default() };
     for config in [few_keys, few_outcomes] {
@@ -136,7 +136,7 @@ fn truncated_handover_raises_the_floor() {
 }
 
 #[test]
-fn failed_transfer_revokes_the_handover_before_leading_again() {
+fn failed_leader_transfer_invalidates_the_handover_before_the_old_leader_resumes() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     next.step(Input::HandoverReceived(leader.hand_over()));
@@ -158,7 +158,7 @@ fn failed_transfer_revokes_the_handover_before_leading_again() {
 
 /// Checks: A1
 #[test]
-fn successor_that_answered_unknown_raises_its_floor_over_earlier_commits() {
+fn new_leader_that_reported_an_unknown_status_raises_its_floor_over_earlier_commits() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     leader.commit(write(1, 1, START));

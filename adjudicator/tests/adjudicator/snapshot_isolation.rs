@@ -210,13 +210,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn verdicts_match_brute_force(plans in prop::collection::vec(plan(), 1..60)) {
+    fn conflict_decisions_match_brute_force(plans in prop::collection::vec(plan(), 1..60)) {
         run(&plans, 1_000)?;
     }
 
-    /// A tiny conflict history raises the floor, but never changes another verdict.
+    /// With a tiny conflict history, evictions raise the floor, so more transactions are refused as
+    /// too old. Every other commit or conflict decision must still match brute force.
     #[test]
-    fn verdicts_match_brute_force_under_eviction(plans in prop::collection::vec(plan(), 1..60)) {
+    fn conflict_decisions_match_brute_force_with_a_tiny_conflict_history(plans in prop::collection::vec(plan(), 1..60)) {
         run(&plans, 3)?;
     }
 }

@@ -47,7 +47,8 @@ pub(crate) struct Bank {
     chooser: KeyChooser,
 }
 
-/// The ledger id of a transaction: run (22 bits), client (12), sequence (28).
+/// Builds the id of a transaction's ledger entry from the number of the benchmark run (22 bits),
+/// the client (12 bits) and the client's sequence number (28 bits).
 pub(crate) fn ledger_id(run: u32, client: usize, sequence: u64) -> i64 {
     let run = i64::from(run & 0x3f_ffff) << RUN_SHIFT;
     let client = ((client as u64 & 0xfff) << CLIENT_SHIFT).cast_signed();
@@ -141,7 +142,7 @@ pub(crate) struct Entry {
     pub(crate) amount: i64,
 }
 
-/// The ledger of one run.
+/// Reads the ledger entries that the benchmark run with the number `run` has written.
 pub(crate) async fn ledger(client: &Client, run: u32) -> Result<Vec<Entry>, BenchError> {
     let query = format!(
         "select id, source, destination, amount from bench_ledger \

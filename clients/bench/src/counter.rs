@@ -25,7 +25,7 @@ pub(crate) const DEFINITIONS: &[&str] = &[
     "insert into bench_counter_delta values (1, 0)",
 ];
 
-/// The declaration of the incremented column.
+/// How the incremented column is declared: as a plain column, or with `merge = delta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     Plain,
@@ -52,7 +52,8 @@ impl Counter {
     }
 }
 
-/// The statement autocommits, so a lost connection leaves its outcome unknown.
+/// Increments the counter. The statement autocommits, so a lost connection leaves its outcome
+/// unknown.
 pub(crate) async fn add(client: &Client, prepared: &[Statement]) -> Result<(), AttemptError> {
     client.execute(&prepared[0], &[]).await.map_err(at_commit)?;
     Ok(())
@@ -140,7 +141,7 @@ async fn measure(
     let session = open(&options.connect_options(), 0, |_| {}).await?;
     let before = counter.sum(&session.client).await?;
     let (report, counts) = drive(options, &workload).await?;
-    // The first session may have been lost in a server restart.
+    // Open a new session, because the first one may have been lost in a server restart.
     let session = crate::driver::open_with_retries(options).await?;
     let after = counter.sum(&session.client).await?;
     Ok((report, wrong_sum(counter, before, after, counts)))
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counter_may_deviate_only_by_unknown_outcomes() {
+    fn bench_counter_may_differ_from_acknowledged_commits_only_by_unknown_outcomes() {
         let wrong = |after, committed, unknown| {
             wrong_sum(
                 Counter::Delta,

@@ -1,4 +1,5 @@
-//! Runs the clients, checks the invariant concurrently, and builds the report.
+//! Runs the benchmark's clients, checks the workload's invariant while they run, and builds the
+//! report.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const VERIFY_CONNECT_TRIES: u32 = 50;
 const CLIENTS_PER_DEFERRED_WORKER: usize = 8;
-/// The capacity of a worker's queue. Clients block while it is full.
+/// The capacity of each background worker's queue of TPC-C deliveries. Clients block while the
+/// queue is full.
 const DEFERRED_PER_WORKER: usize = 16;
 const CONFLICT_CODES: [&str; 2] = ["40001", "40P01"];
 
@@ -58,7 +60,7 @@ struct ClientResults {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RunCounts {
     pub(crate) committed: u64,
-    /// Committed transactions that wrote.
+    /// The number of committed transactions that wrote rows.
     pub(crate) changed: u64,
     pub(crate) unknown: u64,
 }
@@ -148,7 +150,8 @@ pub(crate) async fn drive(
         senders.push(sender);
         clients.spawn(run_deferred(run.clone(), options.clients + index, worker, queue));
     }
-    // The queues close when the last client exits.
+    // Drop this reference once the clients have theirs, so that the queues close when the last
+    // client exits.
     let queues: Queues = Arc::new(senders);
     for (index, worker) in workers.into_iter().enumerate() {
         clients.spawn(run_client(run.clone(), index, worker, queues.clone()));
@@ -184,8 +187,8 @@ pub(crate) async fn drive(
     Ok((report, counts))
 }
 
-/// Returns the workload at the scale that was loaded, with the number of checks made before the run
-/// and their violations.
+/// Returns the workload, adjusted to the scale of the data that was loaded. Also returns the number
+/// of consistency checks made before the benchmark, and their violations.
 async fn prepare(
     options: &BenchOptions,
     workload: &Workload,
@@ -277,7 +280,8 @@ async fn baseline(
     Ok(Baseline { totals, balances })
 }
 
-/// Checks the total once a second until the run ends. A failed query is not a violation.
+/// Checks once a second, until the benchmark ends, that the total of all account balances is
+/// unchanged. A failed query is not a violation.
 async fn check_total_periodically(run: Arc<Run>, expected: (i64, i64)) -> (u64, Vec<String>) {
     let mut checks = 0;
     let mut session: Option<Session> = None;
@@ -328,8 +332,8 @@ async fn check_afterwards(
         *checks += 1;
         violations.extend(total_violation("after the run", baseline.totals, found));
         if run.options.verify {
-            // Read both in one snapshot, because a transaction with an unknown outcome may still
-            // commit.
+            // Read the ledger and the balances in one snapshot, because a transaction with an
+            // unknown outcome may still commit between two separate reads.
             client.batch_execute(bank::BEGIN).await.map_err(while_doing("verifying"))?;
             let entries = bank::ledger(client, run.number).await?;
             let balances = bank::balances(client).await?;
@@ -394,7 +398,8 @@ async fn run_client(run: Arc<Run>, index: usize, worker: Worker, queues: Queues)
             }
         }
         if let Some(warehouse) = plan.deferred() {
-            // A worker exits early only if it could not reconnect before the end of the run.
+            // The send fails only if the background worker has exited, which happens only if it
+            // could not reconnect before the end of the benchmark.
             if queues[warehouse % queues.len()].send((due, plan)).await.is_err() {
                 return outcome;
             }
@@ -412,7 +417,8 @@ async fn run_client(run: Arc<Run>, index: usize, worker: Worker, queues: Queues)
     }
 }
 
-/// Runs deferred transactions, and drains its queue even after the run has ended.
+/// Runs the transactions that clients queue for the background (TPC-C deliveries). It empties its
+/// queue even after the benchmark has ended.
 async fn run_deferred(
     run: Arc<Run>,
     index: usize,
@@ -492,7 +498,7 @@ async fn record_result(
     }
 }
 
-/// Returns `None` if the run ends before a connection succeeds.
+/// Reconnects until a connection succeeds. Returns `None` if the benchmark ends first.
 async fn reconnect(run: &Run, index: usize, record: &mut Record) -> Option<Worker> {
     while Instant::now() < run.end {
         if let Ok(worker) = connect(&run.options, &run.workload, index).await {

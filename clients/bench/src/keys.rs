@@ -45,7 +45,8 @@ impl KeyChooser {
         };
         let first = self.choose(random);
         let second = self.choose(random);
-        // Hot keys are often drawn twice. Using the next key avoids an unbounded number of draws.
+        // With a skewed distribution, both draws often give the same key. Take the next key then,
+        // because drawing again could repeat without bound.
         (first, if first == second { (second + 1) % count } else { second })
     }
 }
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_gives_each_rank_its_share() {
+    fn zipf_draws_each_rank_with_the_expected_frequency() {
         let count = 1_000;
         let theta = 0.9;
         let mut seen = counts(&KeyChooser::new(Distribution::Zipf, count, theta), 1_000);
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn multiplier_maps_ranks_to_distinct_keys() {
+    fn zipf_multiplier_maps_ranks_to_distinct_keys() {
         for count in [1u64, 2, 3, 10, 97, 1_000, 65_536] {
             let multiplier = coprime_multiplier(count);
             let mut seen = vec![false; usize::try_from(count).expect("small")];
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn small_key_spaces_stay_in_bounds() {
+    fn key_chooser_stays_in_bounds_for_small_key_spaces() {
         let mut random = StdRng::seed_from_u64(1);
         for distribution in [Distribution::Uniform, Distribution::Zipf] {
             for count in 2..6 {

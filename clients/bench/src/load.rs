@@ -16,7 +16,7 @@ use crate::workload::Workload;
 
 /// The rows per INSERT. Each INSERT is one transaction, well below the size limit.
 const BATCH_ROWS: u64 = 500;
-/// The approximate limit on the values of one INSERT.
+/// The approximate maximum size of the values in one INSERT.
 const BATCH_BYTES: u64 = 500_000;
 const LOADERS: usize = 4;
 const MAXIMUM_TRIES: u32 = 20;

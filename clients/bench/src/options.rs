@@ -9,7 +9,7 @@ use shell::connection::ConnectOptions;
 use crate::error::BenchError;
 use crate::tpcc::{FULL_CUSTOMERS, FULL_ITEMS};
 
-/// Each client needs a session on the server.
+/// The upper limit for `--clients`. Each client needs a session on the server.
 const MAXIMUM_CLIENTS: usize = 4_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -276,7 +276,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Bounded, because the result is added to an `Instant`.
+/// Parses a duration and rejects huge values, which would overflow when added to an `Instant`.
 fn parse_duration(text: &str) -> Result<Duration, units::ParseError> {
     const MAXIMUM: Duration = Duration::from_secs(1_000_000_000 * 3_600);
     let duration = units::parse_duration(text)?;
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn action_defaults_to_run() {
+    fn bench_action_defaults_to_run() {
         let options = parse("bank").expect("valid");
         assert_eq!((options.workload, options.action), (WorkloadName::Bank, Action::Run));
         let options = parse("kv init --keys 5").expect("valid");

@@ -14,7 +14,8 @@ const MARGIN_LEFT: f64 = 48.0;
 const MARGIN_TOP: f64 = 128.0;
 const MARGIN_BOTTOM: f64 = 48.0;
 const GAP: f64 = 40.0;
-/// Room for the heading and the legend above a single panel.
+/// The minimum width of the picture, which leaves room for the heading and the legend even with a
+/// single panel.
 const MINIMUM_WIDTH: f64 = 640.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// The percentages that get a horizontal grid line.

@@ -19,7 +19,8 @@ pub(crate) enum TransactionResult {
     Committed,
     /// Every attempt ended in a conflict.
     GaveUp,
-    /// Another error, by SQLSTATE, or `connection` for a lost connection.
+    /// The transaction failed with an error other than a conflict. Holds the SQLSTATE, or
+    /// `connection` for a lost connection.
     Failed(String),
     /// The connection was lost during COMMIT.
     Unknown,
@@ -30,10 +31,10 @@ pub(crate) enum TransactionResult {
 /// One client's counts; those of all clients are merged for the report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Record {
-    /// By kind of operation, in microseconds.
+    /// A histogram of latencies in microseconds for each kind of operation.
     pub(crate) latencies: BTreeMap<&'static str, Histogram<u64>>,
     pub(crate) committed: u64,
-    /// Attempts that ended in 40001 or 40P01.
+    /// The number of attempts that ended in a serialization failure (40001) or a deadlock (40P01).
     pub(crate) conflicts: u64,
     /// Attempts after the first.
     pub(crate) retries: u64,
@@ -45,7 +46,8 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// `conflicts` has the SQLSTATE of every attempt that conflicted.
+    /// Records one finished transaction. `conflicts` has the SQLSTATE of every attempt that
+    /// conflicted.
     pub(crate) fn add(
         &mut self,
         operation: &'static str,
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_counts_conflicts_retries_and_outcomes_separately() {
+    fn bench_statistics_count_conflicts_retries_and_outcomes_separately() {
         let conflict = || "40001".to_owned();
         let mut record = Record::default();
         record.add("transfer", 1_000, &[], &TransactionResult::Committed);
@@ -126,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_records_sum_their_counts() {
+    fn merging_bench_client_statistics_sums_their_counts() {
         let mut left = Record::default();
         left.add("read", 10, &[], &TransactionResult::Committed);
         let mut right = Record::default();

@@ -126,8 +126,8 @@ pub struct RegionsReport {
 /// The name and connection options of each region.
 type RegionTargets = Vec<(String, BenchOptions)>;
 
-/// With several URLs, each is one region. Otherwise the first node of each of the cluster's regions
-/// is used.
+/// Finds the server to connect to in each region. If several URLs are given, each stands for one
+/// region. Otherwise the first node of each of the cluster's regions is used.
 async fn targets(options: &BenchOptions) -> Result<RegionTargets, BenchError> {
     if options.url.len() > 1 {
         let mut targets = RegionTargets::new();
@@ -207,7 +207,8 @@ pub(crate) async fn definitions(options: &BenchOptions) -> Result<Vec<String>, B
     let query = "select home_region from sys.shards where home_region is not null";
     let homes: Vec<String> = match session.client.query(query, &[]).await {
         Ok(rows) => rows.iter().filter_map(|row| row.try_get(0).ok()).collect(),
-        // PostgreSQL, or a release without home regions.
+        // The server has no such view or column: it is PostgreSQL, or a Quorate release without
+        // home regions.
         Err(error) if error.code().is_some() => Vec::new(),
         Err(error) => return Err(while_doing("reading sys.shards")(error)),
     };
@@ -269,7 +270,7 @@ pub(crate) async fn run(options: &BenchOptions) -> Result<RegionsReport, BenchEr
     })
 }
 
-/// Sums of a region.
+/// The sums over one region's rows.
 #[derive(Clone, Copy, Debug)]
 struct Total {
     region: i32,
@@ -378,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_honours_the_foreign_percentage() {
+    fn multi_region_workload_uses_other_regions_rows_at_the_given_percentage() {
         let regions = Regions { own: 1, count: 3, rows: 10, read_percent: 50, foreign_percent: 20 };
         let mut random = StdRng::seed_from_u64(1);
         let mut foreign = 0;
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_and_partial_writes_are_violations() {
+    fn multi_region_check_reports_lost_and_partial_writes() {
         let counts = RunCounts { committed: 9, changed: 2, unknown: 1 };
         let totals = |amount, first, second| {
             let total = |region, amount, changes| Total { region, amount, changes, rows: 5 };

@@ -40,7 +40,7 @@ pub struct Report {
     /// TPC-C only: committed New-Order transactions per minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_orders_per_minute: Option<f64>,
-    /// Attempts that ended in 40001 or 40P01.
+    /// The number of attempts that ended in a serialization failure (40001) or a deadlock (40P01).
     pub conflicts: u64,
     pub retries: u64,
     /// Transactions whose attempts all conflicted.
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn report_text_states_the_verdict() {
+    fn bench_report_says_whether_the_checks_passed() {
         let text = report(Vec::new()).text();
         assert!(text.contains("verified: all checks passed (3 checks)"), "{text}");
         assert!(text.contains("error 23505        2"), "{text}");

@@ -35,7 +35,7 @@ pub(crate) const DISTRICTS: i32 = 10;
 pub(crate) const FULL_ITEMS: u32 = 100_000;
 pub(crate) const FULL_CUSTOMERS: u32 = 3_000;
 
-/// Dropped in this order.
+/// The TPC-C tables, in the order in which they are dropped.
 pub(crate) const TABLES: &[&str] = &[
     "tpcc_order_line",
     "tpcc_new_order",
@@ -90,7 +90,7 @@ pub(crate) const DEFINITIONS: &[&str] = &[
      s_remote_cnt int not null, s_data varchar(50) not null, primary key (s_w_id, s_i_id))",
 ];
 
-/// The scale. The standard has 100,000 items and 3,000 customers per district.
+/// The scale of the TPC-C data. The standard has 100,000 items, and 3,000 customers per district.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tpcc {
     pub(crate) warehouses: i32,
@@ -168,7 +168,7 @@ impl Tpcc {
         }
     }
 
-    /// A random other warehouse, or the same if there is only one.
+    /// A random warehouse other than `warehouse`, or `warehouse` itself if it is the only one.
     fn remote_warehouse(self, random: &mut StdRng, warehouse: i32) -> i32 {
         if self.warehouses == 1 {
             return warehouse;
@@ -191,7 +191,8 @@ impl Tpcc {
                 quantity: random.random_range(1..=10),
             })
             .collect();
-        // A consistent lock order prevents deadlocks on servers that lock rows.
+        // Sort the order lines, so that all transactions lock rows in the same order. That prevents
+        // deadlocks on servers that lock rows.
         lines.sort_unstable_by_key(|line| (line.supply, line.item));
         let is_rolled_back = random.random_range(0..100) == 0;
         if let (true, Some(last)) = (is_rolled_back, lines.last_mut()) {
@@ -218,7 +219,7 @@ impl Tpcc {
         }
     }
 
-    /// 60 % by last name, 40 % by number.
+    /// Chooses a customer: by last name in 60 % of the cases, and otherwise by number.
     fn customer_choice(self, random: &mut StdRng) -> CustomerChoice {
         if random.random_range(0..100) < 60 {
             let number = last_name_number(random, self.customers, LAST_NAME_IN_RUN);
@@ -238,7 +239,7 @@ mod tests {
     const FULL: Tpcc = Tpcc { warehouses: 10, items: 100_000, customers: 3_000 };
 
     #[test]
-    fn transaction_mix_matches_the_standard() {
+    fn tpcc_transaction_mix_matches_the_standard() {
         let mut random = StdRng::seed_from_u64(1);
         let mut counts = std::collections::BTreeMap::new();
         let (mut remote_payments, mut rolled_back, mut remote_lines, mut lines) = (0, 0, 0, 0);
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_warehouse_is_any_other_warehouse() {
+    fn tpcc_remote_warehouse_is_any_other_warehouse() {
         let mut random = StdRng::seed_from_u64(2);
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..1_000 {

@@ -1,5 +1,5 @@
-//! The driver's interface to the workloads: their tables, the plan of each transaction, and one
-//! attempt to run it.
+//! The benchmark driver's interface to the workloads: their tables, the choice of each
+//! transaction's parameters (`Plan`), and one attempt to run a transaction.
 
 use std::time::Duration;
 
@@ -64,7 +64,8 @@ impl Plan {
         matches!(self, Self::Tpcc(transaction) if transaction.is_rolled_back())
     }
 
-    /// For a deferred transaction, the warehouse that selects its queue.
+    /// For a transaction that runs in the background (a TPC-C delivery), the warehouse number that
+    /// selects its queue. `None` for other transactions.
     pub(crate) fn deferred(&self) -> Option<usize> {
         match self {
             Self::Tpcc(Transaction::Delivery(delivery)) => {
@@ -82,19 +83,19 @@ impl Plan {
     }
 }
 
-/// A failed attempt. `may_have_committed` is set if COMMIT had been sent.
+/// A failed attempt to run a transaction. `may_have_committed` is set if COMMIT had been sent.
 #[derive(Debug)]
 pub(crate) struct AttemptError {
     pub(crate) error: Error,
     pub(crate) may_have_committed: bool,
 }
 
-/// An error before the commit was sent.
+/// Wraps an error that occurred before COMMIT was sent, so the transaction cannot have committed.
 pub(crate) fn before_commit(error: Error) -> AttemptError {
     AttemptError { error, may_have_committed: false }
 }
 
-/// An error of the commit itself.
+/// Wraps an error of COMMIT itself, after which the transaction may have committed.
 pub(crate) fn at_commit(error: Error) -> AttemptError {
     AttemptError { error, may_have_committed: true }
 }
@@ -106,10 +107,10 @@ impl Workload {
             WorkloadName::Bank => Self::Bank(Bank::new(options)),
             WorkloadName::Tpcb => Self::Tpcb(Tpcb::new(options)),
             WorkloadName::Tpcc => Self::Tpcc(Tpcc::new(options)),
-            // `Counter::Plain` is a placeholder: the run alternates between the plain and the delta
-            // counter.
+            // `Counter::Plain` is a placeholder: the benchmark alternates between the plain and the
+            // delta counter.
             WorkloadName::Counter => Self::Counter(Counter::Plain),
-            // Region 0 is a placeholder: the run creates one workload per region.
+            // Region 0 is a placeholder: the benchmark later creates one workload per region.
             WorkloadName::MultiRegion => Self::Regions(Regions::new(options, 0, regions)),
         }
     }
@@ -150,7 +151,8 @@ impl Workload {
         }
     }
 
-    /// The statements to prepare in every session. Attempts refer to them by index.
+    /// The statements to prepare in every session. The workload's transactions refer to them by
+    /// index.
     fn statements(&self) -> Vec<String> {
         let fixed = match self {
             Self::Kv(_) => crate::kv::STATEMENTS,
@@ -171,7 +173,8 @@ impl Workload {
         Ok(prepared)
     }
 
-    /// `id` is unique over all transactions of all runs; `client` counts from 0.
+    /// Chooses the next transaction for the client with index `client`, counted from 0. `id` is
+    /// unique over all transactions of all benchmark runs.
     pub(crate) fn plan(&self, random: &mut StdRng, id: i64, client: usize) -> Plan {
         match self {
             Self::Kv(kv) => kv.plan(random),

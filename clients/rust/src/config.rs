@@ -18,15 +18,17 @@ use crate::tls::TlsOptions;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The login and the connection settings. Its hosts are the seeds.
+    /// The login and connection settings. The hosts in it are the seeds: the addresses from which
+    /// the pool discovers the other nodes.
     pub postgres: tokio_postgres::Config,
-    /// Used unless `sslmode` is `disable`.
+    /// The TLS configuration. Used unless `sslmode` is `disable`.
     pub tls: rustls::ClientConfig,
     /// The preferred region. By default, the nodes with the shortest round trip are preferred.
     pub region: Option<String>,
     /// Standbys that are further behind serve no reads. By default there is no limit.
     pub max_lag: Option<Duration>,
-    /// Whether nodes other than the seeds are used. Default: true.
+    /// Whether the pool also uses nodes that it discovers, besides the configured hosts. Default:
+    /// true.
     pub discovery: bool,
     /// The number of pooled connections per node. Default: 16.
     pub max_size: usize,
@@ -36,7 +38,8 @@ pub struct Config {
     pub timeout: Duration,
     /// The pause between two probes of a node. Default: 500 ms.
     pub probe_interval: Duration,
-    /// A node that leaves a probe unanswered for this long loses its connections. Default: 2 s.
+    /// If a node leaves a health probe unanswered for this long, the pool closes its connections to
+    /// that node. Default: 2 s.
     pub silence_timeout: Duration,
     /// The isolation level of [`Pool::transaction`](crate::Pool::transaction) and
     /// [`Pool::read`](crate::Pool::read). By default the session's.
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn every_host_of_a_url_is_a_seed() {
+    fn pool_uses_every_host_of_the_url_for_discovery() {
         let url = "postgresql://u:a?b@one:1,[::1]:2,three/d?sslmode=require&application_name=x";
         assert_eq!(seeds(url).unwrap(), ["one:1", "[::1]:2", "three:5432"]);
         let postgres = url.parse::<Config>().unwrap().postgres;

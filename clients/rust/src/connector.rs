@@ -12,7 +12,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::config::Config;
 
-/// Probes use their own connection, so only TCP notices when the network drops a single connection.
+/// TCP keepalive settings for pooled connections. Health probes use a separate connection, so only
+/// TCP can notice that the network has dropped one pooled connection.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,8 +65,8 @@ impl Connector {
         self.postgres.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
 
-    /// The connection lasts until `closed` resolves or the task is aborted. Its running statements
-    /// then fail.
+    /// Opens a connection, and spawns the task that drives it. The connection lasts until `closed`
+    /// resolves or the task is aborted; its running statements then fail.
     pub(crate) async fn open(
         &self,
         closed: impl Future<Output = ()> + Send + 'static,

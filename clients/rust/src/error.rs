@@ -18,7 +18,7 @@ pub enum Error {
     /// The transaction kept failing with retryable errors until the timeout.
     #[error("the transaction failed {attempts} times, last with: {}", describe(.source))]
     RetriesExhausted {
-        /// How often the transaction ran.
+        /// The number of times that the transaction was attempted.
         attempts: u32,
         /// The last failure.
         source: tokio_postgres::Error,
@@ -52,7 +52,8 @@ impl Error {
     }
 }
 
-/// tokio-postgres displays only the kind of an error, such as "db error".
+/// Formats an error with its message or cause. tokio-postgres's own `Display` shows only the kind
+/// of the error, such as "db error".
 pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
         (Some(error), _) => format!("{} (SQLSTATE {})", error.message(), error.code().code()),

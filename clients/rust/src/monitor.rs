@@ -20,8 +20,9 @@ use crate::error::describe;
 use crate::probe::{self, Report};
 use crate::routing::Routing;
 
-/// The silence timeout is split into this many sleeps. If this process stalls, only one sleep
-/// expires, so a healthy node is not marked as silent.
+/// The wait for a probe's answer (`silence_timeout`) is split into this many sleeps. If this
+/// process is paused, only one sleep expires during the pause, so a healthy node is not marked as
+/// unresponsive.
 const SILENCE_STEPS: u32 = 4;
 /// The minimum pause between two probes. It applies even when a failed pooled connection requests
 /// an immediate probe.
@@ -137,9 +138,9 @@ impl Monitor {
         }
     }
 
-    /// Marks the node as silent once the silence timeout has passed. Never returns, so that the
-    /// concurrent probe is not cancelled: a login to a distant node may take longer than the
-    /// timeout.
+    /// Marks the node as unresponsive once `silence_timeout` has passed. Never returns, so that the
+    /// probe that runs concurrently with it is not cancelled: a login to a distant node may take
+    /// longer than the timeout.
     async fn watch_for_silence<Never>(&self) -> Never {
         for _ in 0..SILENCE_STEPS {
             sleep(self.cluster.config.silence_timeout / SILENCE_STEPS).await;
@@ -165,8 +166,9 @@ impl Monitor {
     async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
         let (client, task) = self.connector.open(std::future::pending()).await?;
         let client = ClientWrapper::new(client, task);
-        // With this statement timeout, a node that is waiting for a quorum answers the probe with
-        // an error before the silence timeout, and so does not count as silent.
+        // Set the statement timeout to half of `silence_timeout`. A node that is waiting for a
+        // quorum then answers the probe with an error in time, so the pool does not treat it as
+        // unresponsive.
         let limit = (self.cluster.config.silence_timeout / 2).as_millis().clamp(1, 60_000);
         client.batch_execute(&format!("SET statement_timeout = {limit}")).await?;
         Ok(client)

@@ -31,7 +31,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Probes the seeds and the nodes that they list. Fails if no seed accepts the login.
+    /// Creates a pool, and probes the configured hosts and the nodes that they list. Fails if no
+    /// configured host accepts the login.
     pub async fn connect(config: Config) -> Result<Pool, Error> {
         let seeds = config.validate()?;
         let cluster = Cluster::new(config, seeds);
@@ -46,7 +47,8 @@ impl Pool {
         };
         match startup {
             Startup::Ready => {
-                // Short-lived processes would otherwise all choose the same node.
+                // Start the round-robin counter at a random value. Otherwise short-lived processes
+                // would all choose the same node.
                 let round_robin = Arc::new(AtomicUsize::new(rand::random::<u16>().into()));
                 Ok(Pool {
                     cluster,
@@ -68,8 +70,8 @@ impl Pool {
         Ok(self.borrowed.record(connection))
     }
 
-    /// A connection to a near reader or standby, or to a writer if none is near. Its statements are
-    /// not retried.
+    /// Returns a connection for reading: to a nearby reader node or standby, or to a writer if none
+    /// is nearby. Statements on it are not retried.
     pub async fn reader(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Read, self.config().timeout).await?;
         Ok(self.borrowed.record(connection))

@@ -34,7 +34,7 @@ pub(crate) struct Report {
     pub(crate) is_read_only: bool,
     /// The SQL and reader addresses of all nodes.
     pub(crate) listed: Vec<Address>,
-    /// The ids of all clusters.
+    /// The ids of all clusters of the global database.
     pub(crate) clusters: BTreeSet<String>,
     pub(crate) round_trip: Duration,
 }

@@ -74,7 +74,7 @@ pub(crate) fn is_read_only(sql: &str) -> bool {
     })
 }
 
-/// `None` if sqlparser rejects the text or it exceeds a limit.
+/// Parses `sql`. Returns `None` if sqlparser rejects the text or the text exceeds a size limit.
 fn parse(sql: &str) -> Option<Vec<Statement>> {
     if sql.len() > MAXIMUM_BYTES {
         return None;
@@ -93,11 +93,12 @@ fn parse(sql: &str) -> Option<Vec<Statement>> {
     let parser = Parser::new(&dialect).with_recursion_limit(MAXIMUM_PARSER_DEPTH);
     let mut parser = parser.with_tokens(tokens);
     let statements = parser.parse_statements().ok()?;
-    // sqlparser stops at the word END and ignores the rest, as in `SELECT 1 end; DELETE FROM t`.
+    // Reject the text unless sqlparser has consumed all of it. It stops at the word END and ignores
+    // the rest, as in `SELECT 1 end; DELETE FROM t`.
     (parser.peek_token().token == Token::EOF).then_some(statements)
 }
 
-/// Breaks at the first node that may write.
+/// A syntax tree visitor that stops at the first construct that may write.
 #[derive(Default)]
 struct ReadOnlyCheck {
     expression_depth: usize,
@@ -120,7 +121,8 @@ impl Visitor for ReadOnlyCheck {
             match body {
                 SetExpr::Select(_) | SetExpr::Query(_) | SetExpr::Values(_) => {}
                 SetExpr::SetOperation { left, right, .. } => bodies.extend([&**left, &**right]),
-                // sqlparser skips the two tokens after `TABLE name`, which may be `FOR UPDATE`.
+                // Treat `TABLE name` like a write too: sqlparser skips the two tokens after it,
+                // which may be `FOR UPDATE`.
                 SetExpr::Table(_)
                 | SetExpr::Insert(_)
                 | SetExpr::Update(_)
@@ -144,7 +146,8 @@ impl Visitor for ReadOnlyCheck {
             TableFactor::Derived { .. }
             | TableFactor::NestedJoin { .. }
             | TableFactor::UNNEST { .. } => true,
-            // Any other kind selects the writer, which is always correct.
+            // Treat any other kind of table reference as a possible write. The statement then runs
+            // on the writer, which is always correct.
             _ => false,
         })
     }
@@ -191,10 +194,12 @@ fn is_pure_function(name: &ObjectName) -> bool {
     }
 }
 
-/// System views such as `pg_locks` and `sys.nodes` describe the node or cluster that is asked.
+/// Whether `name` is not a system view. Views such as `pg_locks` and `sys.nodes` describe the node
+/// or cluster that is asked, so a query on them must not be moved to a reader.
 fn is_user_relation(name: &ObjectName) -> bool {
     let is_system = |part: &String| part == "sys" || part.starts_with("pg_");
-    // sqlparser reads `FROM ONLY t` as a table `only` with the alias `t`.
+    // sqlparser misreads `FROM ONLY t` as a table `only` with the alias `t`. That hides the real
+    // table, so `only` does not count as a user relation.
     parts(name).is_some_and(|parts| parts != ["only"] && !parts.iter().any(is_system))
 }
 

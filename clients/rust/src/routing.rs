@@ -34,7 +34,7 @@ enum Health {
     Up(Report),
     Silent,
     Down(String),
-    /// The address belongs to the global database with this id.
+    /// The address belongs to a different global database, which has this id.
     Foreign(String),
 }
 
@@ -105,7 +105,7 @@ impl Routing {
         target.health = Health::Up(report);
     }
 
-    /// The address is not used until its next probe succeeds.
+    /// Records that the address has failed. It is not used until its next probe succeeds.
     pub(crate) fn failed(&mut self, address: &Address, reason: String) {
         self.set_unusable(address, Health::Down(reason));
     }
@@ -136,8 +136,8 @@ impl Routing {
         })
     }
 
-    /// Waits for the discovered addresses too, because the seeds may all belong to a former
-    /// primary.
+    /// The progress of the pool's first probes. Startup also waits for the probes of discovered
+    /// addresses, because the configured ones may all belong to a former primary.
     pub(crate) fn startup(&self) -> Startup {
         let any = |wanted: fn(&Target) -> bool| self.targets.values().any(wanted);
         if any(|target| target.is_seed && matches!(target.health, Health::Foreign(_))) {
@@ -158,8 +158,9 @@ impl Routing {
         if access == Access::Write {
             let is_switching = usable.iter().any(|one| one.report.role == Role::Switching);
             usable.retain(|one| one.report.role == Role::Primary && !one.report.is_read_only);
-            // Two standbys that were promoted independently can share an epoch. Writes to either
-            // may be lost.
+            // Choose no writer during a switchover, or if several clusters claim to be the primary.
+            // Two standbys that were promoted independently can have the same epoch, and writes to
+            // either may be lost.
             let clusters: BTreeSet<_> = usable.iter().map(|one| &one.report.cluster_id).collect();
             if is_switching || clusters.len() > 1 {
                 return Vec::new();

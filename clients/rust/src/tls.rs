@@ -52,7 +52,7 @@ impl TlsOptions {
             }
             _ => return Err(Error::Config("give sslcert and sslkey together".to_owned())),
         };
-        // Required with sslnegotiation=direct.
+        // The server requires this ALPN protocol name with `sslnegotiation=direct`.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok((mode, config))
     }

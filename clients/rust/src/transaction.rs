@@ -24,16 +24,17 @@ use crate::pool::{Connection, Pool};
 use crate::probe;
 use crate::routing::Access;
 
-/// Runs just before COMMIT, to fetch the transaction id and set a short idle timeout. It fails if
-/// the body has ignored an error; COMMIT alone would then roll back without reporting a failure.
+/// The statement that runs just before COMMIT, to fetch the transaction id and set a short idle
+/// timeout. It also fails if the application's closure has ignored an error that aborted the
+/// transaction; COMMIT alone would then roll back without reporting a failure.
 const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
     set_config('idle_in_transaction_session_timeout', '5s', true)";
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// The limit on `read_only_sql_transaction` (25006) errors for one transaction. Each attempt goes
-/// to a node that was writable when probed, so repeated errors mean that the role or the body is
-/// read-only.
+/// The limit on `read_only_sql_transaction` (25006) errors for one transaction. Each retry goes to
+/// a node that was writable when probed, so repeated errors mean that the SQL role or the
+/// transaction's own statements make it read-only.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 

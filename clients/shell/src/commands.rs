@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn switch_follows_its_argument_or_toggles() {
+    fn shell_on_off_setting_follows_its_argument_or_toggles() {
         assert!(switch("on", false) && switch("ON", true) && switch("", false));
         assert!(!switch("off", true) && !switch("", true));
     }

@@ -77,7 +77,8 @@ impl ConnectError {
             Some(error) => {
                 rejection_text(error.severity(), error.message(), error.detail(), error.hint())
             }
-            // The driver has no typed error for this case.
+            // Detect a missing password from the message text, because tokio-postgres has no typed
+            // error for it.
             None if with_causes(error).contains("password missing") => {
                 return ConnectError::PasswordRequired { address };
             }
@@ -138,7 +139,8 @@ pub struct Canceller {
 }
 
 impl Canceller {
-    /// Success means that the request was sent. The statement may have finished before it arrived.
+    /// Sends the cancel request. Success means only that it was sent: the statement may have
+    /// finished before the request arrived.
     pub async fn cancel(&self) -> Result<(), ConnectError> {
         let attempt = async {
             let stream = self.server.open().await?.stream;

@@ -272,7 +272,8 @@ async fn describe_one(
         std::io::stdout().write_all(&output)?;
         return Ok(true);
     }
-    // Omit the row count; the indexes and constraints follow instead.
+    // Use `abandon` to print the table without a row count. The indexes and constraints follow
+    // instead.
     writer.abandon(&mut output)?;
     let mut sections: Vec<(&str, String)> = Vec::new();
     if matches!(kind, "r" | "p" | "m") {
@@ -323,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_become_like_patterns() {
+    fn describe_wildcards_become_like_patterns() {
         assert_eq!(like_pattern("Ord*"), "ord%");
         assert_eq!(like_pattern("\"Ord*\""), "Ord*");
         assert_eq!(like_pattern("a_b?"), "a\\_b_");
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn role_row_lists_only_notable_attributes() {
+    fn role_listing_shows_only_non_default_attributes() {
         let flags = ["t", "t", "f", "f", "t"].map(|flag| Some(flag.to_owned()));
         let row = std::iter::once(Some("admin".to_owned())).chain(flags).collect();
         assert_eq!(role_row(row), vec![Some("admin".to_owned()), Some("Superuser".to_owned())]);

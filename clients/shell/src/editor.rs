@@ -83,8 +83,8 @@ pub(crate) fn configure(editor: Reedline, colour: Colour, painted: &PaintedLine)
     let open_or_advance = vec![ReedlineEvent::Menu(MENU_NAME.to_owned()), ReedlineEvent::MenuNext];
     keys.add_binding(KeyModifiers::NONE, KeyCode::Tab, ReedlineEvent::UntilFound(open_or_advance));
     keys.add_binding(KeyModifiers::SHIFT, KeyCode::BackTab, ReedlineEvent::MenuPrevious);
-    // While the menu is open, its marker replaces the prompt's indicator. Both are a space, so the
-    // prompt does not change.
+    // While the completion menu is open, reedline shows the menu's marker in place of the prompt's
+    // indicator. Use a space, like the indicator, so that the prompt does not change.
     let menu = ColumnarMenu::default().with_name(MENU_NAME).with_marker(" ");
     editor
         .with_ansi_colors(colour == Colour::On)
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_after_the_cursor_survives_unpainted_keys() {
+    fn completer_finds_the_text_after_the_cursor_before_the_line_is_repainted() {
         let painted = PaintedLine::default();
         SqlHighlighter { colour: Colour::Off, painted: painted.clone() }.highlight("ab cd", 2);
         assert_eq!([painted.after("ab"), painted.after("a")], [" cd", "b cd"]);

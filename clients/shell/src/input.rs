@@ -92,8 +92,8 @@ async fn run_at(
     outcome
 }
 
-/// A file stops at its first error, even under an interactive `\i`, which then returns to the
-/// prompt.
+/// Decides whether to continue after a statement or command. A file stops at its first error, even
+/// if it was included with `\i` from the prompt; the shell then returns to the prompt.
 async fn stop_after(
     runner: &mut Runner,
     outcome: Outcome,

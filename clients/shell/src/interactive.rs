@@ -148,7 +148,8 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
         let prompt = ShellPrompt {
             text: prompt_text(runner.session.database(), runner.session.transaction()),
         };
-        // The editor blocks its thread, while the runtime must keep running for completion lookups.
+        // Run the line editor on a blocking thread: it blocks while it reads, and the runtime must
+        // keep running for completion's catalog lookups.
         let (returned, signal) = tokio::task::spawn_blocking(move || {
             let signal = line_editor.read_line(&prompt);
             (line_editor, signal)

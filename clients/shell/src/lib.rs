@@ -86,7 +86,8 @@ impl std::fmt::Debug for More {
 /// A command's output or error message; `None` if there is no such command.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Option<Result<String, String>>> + Send + 'a>>;
 
-/// See [`More`].
+/// Additional backslash commands that the program embedding the shell provides. Passed to the shell
+/// as [`More`].
 pub trait MoreCommands: Send + Sync {
     /// Runs a command. `command` includes the backslash, and `argument` is the rest of the line.
     fn run<'a>(&'a self, command: &'a str, argument: &'a str) -> Answer<'a>;
@@ -96,7 +97,7 @@ pub trait MoreCommands: Send + Sync {
     fn take_move(&self) -> Pin<Box<dyn Future<Output = Option<Move>> + Send + '_>>;
 }
 
-/// See [`MoreCommands::take_move`].
+/// A server on the same host to which the session should move. See [`MoreCommands::take_move`].
 pub struct Move {
     pub port: u16,
     /// The server's name in messages to the user.

@@ -24,7 +24,8 @@ pub(crate) struct LineSource {
     /// Input that was not yet checked for a byte order mark or passed through `decoder`.
     raw: BytesMut,
     buffer: BytesMut,
-    /// Set by a byte order mark, which overrules any declared encoding.
+    /// The decoder selected by a byte order mark, if the input has one. It overrides any declared
+    /// encoding.
     decoder: Option<Decoder>,
     /// The byte that ended the first line. If it is LF, a later CR on its own is data.
     terminator: Option<u8>,

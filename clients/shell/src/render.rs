@@ -19,9 +19,9 @@ pub enum OutputFormat {
     Table,
     /// RFC 4180 with a header line.
     Csv,
-    /// An array of objects.
+    /// A JSON array with one object per row.
     Json,
-    /// An object per line.
+    /// One JSON object per row, each on its own line.
     Ndjson,
     /// A line per column, as psql's expanded display.
     Vertical,
@@ -56,7 +56,7 @@ const TABLE_BATCH_ROWS: usize = 10_000;
 
 /// Types whose text is a JSON number: int8, int2, int4, oid, float4, float8, numeric.
 const NUMBER_TYPES: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
-/// Right-aligned like the numbers, but not a JSON number.
+/// The OID of `money`. Its values are right-aligned like numbers, but are not JSON numbers.
 const MONEY_TYPE: u32 = 790;
 const BOOLEAN_TYPE: u32 = 16;
 const JSON_TYPES: [u32; 2] = [114, 3802];
@@ -76,7 +76,8 @@ pub(crate) struct ResultWriter {
 }
 
 impl ResultWriter {
-    /// `types` may be shorter than `columns`; a type that is not known counts as text.
+    /// Creates a writer for a result with these columns. `types` may be shorter than `columns`; a
+    /// column without a type is treated as text.
     pub(crate) fn new(
         format: OutputFormat,
         colour: Colour,
@@ -86,7 +87,7 @@ impl ResultWriter {
         Self { format, colour, title: None, columns, types, rows: Vec::new(), row_count: 0 }
     }
 
-    /// A line above the table.
+    /// Sets the title line that is printed above the table.
     pub(crate) fn with_title(mut self, title: String) -> Self {
         self.title = Some(title);
         self
@@ -275,7 +276,8 @@ fn json_value(value: Option<&str>, type_number: u32) -> String {
     }
     if JSON_TYPES.contains(&type_number) && serde_json::from_str::<serde_json::Value>(text).is_ok()
     {
-        // In valid JSON a line break can only be white space between tokens.
+        // Put the document on one line. That is safe, because in valid JSON a line break can only
+        // be white space between tokens.
         return text.replace(['\n', '\r'], " ");
     }
     json_text(text)

@@ -85,7 +85,7 @@ fn json_does_not_round_a_long_number() {
 }
 
 #[test]
-fn vertical_writes_a_line_per_column() {
+fn vertical_format_writes_a_line_per_column() {
     let expected = "\
 -[ RECORD 1 ]
 id    | 20

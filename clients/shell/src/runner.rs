@@ -55,7 +55,7 @@ pub(crate) struct Runner {
     /// The key given to `\restrict`. While it is set, every backslash command except `\unrestrict`
     /// is disabled.
     pub(crate) restrict_key: Option<String>,
-    /// The names that completion has cached may be out of date.
+    /// Whether the catalog names that Tab completion has cached may be out of date.
     pub(crate) has_stale_names: bool,
 }
 
@@ -188,7 +188,8 @@ impl Runner {
         }
     }
 
-    /// An error stops a script. An interactive shell continues, and reconnects if necessary.
+    /// Decides whether the shell continues after a statement with this outcome. An error stops a
+    /// script. An interactive shell continues, and reconnects if necessary.
     pub(crate) async fn after(&mut self, outcome: Outcome) -> Result<Flow, ShellError> {
         match outcome {
             Outcome::Done => Ok(Flow::Continue),
@@ -241,7 +242,8 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// Keeps the connection in UTF-8, and converts the input from the encoding that the script set.
+    /// Called after a script has set `client_encoding`. Resets the connection to UTF-8, and
+    /// converts further input from the script's encoding in the shell instead.
     async fn adopt_client_encoding(&mut self) -> Result<(), ShellError> {
         let rows = self.rows("SHOW client_encoding; SET client_encoding = 'UTF8'").await?;
         if let Some(name) = rows.into_iter().flatten().flatten().flatten().next() {

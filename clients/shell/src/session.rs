@@ -90,8 +90,8 @@ impl ShellSession {
         self.is_lost
     }
 
-    /// A write error is left for [`Self::receive`] to report, since the server may have sent a
-    /// FATAL error with the reason before it closed the connection.
+    /// Sends `bytes` to the server. A write error is left for [`Self::receive`] to report, since
+    /// the server may have sent a FATAL error with the reason before it closed the connection.
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
         self.is_lost |= self.connection.send(bytes).await.is_err();
     }

@@ -10,7 +10,7 @@
 //!
 //! Scanning resumes where it stopped, so the cost is linear in the length of the input.
 
-/// The longest statement that is collected.
+/// The maximum size of one statement that the splitter buffers.
 pub(crate) const MAXIMUM_STATEMENT_BYTES: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,8 @@ impl Splitter {
         self.line
     }
 
-    /// Counts a line that did not come through `push`.
+    /// Counts an input line that was not passed to `push`, so that later statements get the right
+    /// line numbers.
     pub(crate) fn skip_line(&mut self) {
         self.line += 1;
         self.start_line = self.line;

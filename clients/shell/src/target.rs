@@ -184,7 +184,8 @@ fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>), ConnectErr
         }
         kept.join(" ")
     };
-    // The driver's message names the offending part without the password.
+    // It is safe to show tokio-postgres's message: it names the invalid part of the URL, but not
+    // the password.
     let config = Config::from_str(&rest).map_err(|error| {
         ConnectError::Options(format!("connection URL: {}", with_causes(&error)))
     })?;
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_match_a_new_cluster() {
+    fn connection_defaults_match_a_new_cluster() {
         let target = Target::from_options(&ConnectOptions::default()).expect("valid");
         assert_eq!(target.hosts().expect("listed"), vec![("localhost".to_owned(), 5432)]);
         assert_eq!(target.config.get_user(), Some("admin"));

@@ -65,7 +65,8 @@ pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>
         };
         match server.within(timeout, attempt).await {
             Ok(session) => return Ok((server, session)),
-            // All nodes share their roles and databases, so any other error would recur.
+            // Try the next host only if this one is unreachable. All nodes have the same roles and
+            // databases, so any other error would recur.
             Err(error @ ConnectError::Unreachable { .. }) => failure = error,
             Err(error) => return Err(error),
         }

@@ -24,7 +24,7 @@ const REPAIR_NOTICE_NANOS: u64 = 86_400 * 1_000_000_000;
 /// An open archive. `Display` prints its URL.
 pub struct Archive {
     objects: Arc<Objects>,
-    /// This lock is held during I/O.
+    /// The manifest's stored log of edits and checkpoints. This lock is held during I/O.
     log: Mutex<ManifestLog>,
     /// A copy of the manifest in `log`, for callers that must not wait for the object store.
     manifest: Mutex<Arc<Manifest>>,
@@ -142,8 +142,8 @@ impl Archive {
     pub(crate) fn commit(&self, edit: &Edit) -> Result<()> {
         let freed = self.with_log(|log| log.commit(edit))?;
         let names: Vec<String> = freed.iter().flat_map(|layer| layer.file_names()).collect();
-        // Store a second copy of the edit before deleting the files. If the only copy were lost,
-        // the manifest would refer to deleted files.
+        // Store a second copy of this manifest edit before deleting the files that it made unused.
+        // If the only copy were lost, the manifest would again refer to the deleted files.
         if !names.is_empty()
             && let Err(error) = self.protect_end().and_then(|()| self.objects.store().delete(names))
         {

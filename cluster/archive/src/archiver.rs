@@ -27,8 +27,8 @@ use crate::manifest::{ClusterShape, Edit, Update};
 use crate::source::{Source, is_archived};
 use crate::stream::CommitStream;
 
-/// What the archiver does if this node's journals were trimmed past the position at which the
-/// archive ends.
+/// What the archiver does if this node's journals no longer have the entries that the archive needs
+/// next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGap {
     /// Fail with [`Error::Trimmed`]: another node may still have the entries.
@@ -50,14 +50,15 @@ pub struct Archiver {
     source: Source,
     tuning: Tuning,
     writer: Uuid,
-    /// Locked while a log layer is in flight.
+    /// The archiver's place in the commit stream. The lock is held while a log layer is being
+    /// written and uploaded.
     stream: Mutex<Option<Shipping>>,
     /// Every commit up to this timestamp is archived.
     checked_until: Mutex<Timestamp>,
     /// The archive's end timestamp when orphaned files were last deleted. Locked while a
     /// maintenance job runs.
     swept_at: Mutex<Option<Timestamp>>,
-    /// The last job failed.
+    /// Whether the last maintenance job failed.
     has_failed: AtomicBool,
     is_stopped: AtomicBool,
 }
@@ -106,7 +107,7 @@ impl Archiver {
         &self.archive
     }
 
-    /// Makes running and later steps fail with [`Error::Fenced`].
+    /// Stops the archiver: its running and future operations fail with [`Error::Fenced`].
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
@@ -136,15 +137,16 @@ impl Archiver {
     /// change.
     pub fn describe(&self, mut shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
         let manifest = self.archive.manifest();
-        // Keep the recorded parent: only the node that ran the restore knows it.
+        // Keep the `parent` (the cluster that this one was restored from) that the archive already
+        // records, because only the node that ran the restore knows it.
         shape.parent = shape.parent.or(manifest.shape().parent);
         if *manifest.shape() != shape && manifest.shape().version <= shape.version {
             self.update(Update::Describe(shape))?;
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
-            // The new offset applies after the archive's end, so first extend the archive over any
-            // idle time that had the old offset.
+            // The new clock offset applies from the archive's end onwards. So first extend the
+            // archive over any idle time during which the old offset was valid.
             self.store_idle_time()?;
             self.update(Update::SetClockOffset { nanos })?;
         }

@@ -1,4 +1,5 @@
-//! A pinned [`Image`] as the base of a clone's storage engine.
+//! Opens the storage engine of a clone: a local engine on top of a pinned [`Image`] in the source
+//! cluster's archive.
 
 use std::sync::Arc;
 

@@ -16,8 +16,8 @@ use crate::manifest::Manifest;
 /// Old data expires in steps of at least this size, so up to this much more than the retention
 /// period is kept. Expiring continuously would cost a manifest edit every second.
 const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// A snapshot is read from the cluster's storage only at a timestamp that is less than this far
-/// behind the archive's end.
+/// The archiver takes a snapshot from the cluster's storage only at a timestamp that is less than
+/// this far behind the archive's end.
 const RECENT_NANOS: u64 = 60 * 1_000_000_000;
 const MAX_MERGE_INPUTS: usize = 64;
 
@@ -27,11 +27,12 @@ const MAX_MERGE_INPUTS: usize = 64;
 pub struct Tuning {
     pub block_bytes: usize,
     pub file_bytes: usize,
-    /// Memory for the commits of one new log layer.
+    /// The memory limit for the commits that are collected into one new log layer.
     pub batch_bytes: usize,
     /// The number of log layers of one level that are merged into one layer of the next level.
     pub fan_in: usize,
-    /// The log must reach at least this size before its size triggers a new snapshot.
+    /// A new snapshot is due when the log layers since the last snapshot are as large as that
+    /// snapshot, and at least this large.
     pub min_log_bytes: u64,
 }
 
@@ -50,7 +51,7 @@ impl Default for Tuning {
 pub enum Job {
     /// Take a snapshot from the cluster's storage.
     Capture(Timestamp),
-    /// Compute a snapshot from the archive.
+    /// Compute a new snapshot layer at this timestamp from the archive's existing layers.
     Consolidate(Timestamp),
     /// Merge consecutive log layers.
     Merge(Vec<Arc<Layer>>),
@@ -64,7 +65,7 @@ pub fn level(layer: &Layer) -> u8 {
     }
 }
 
-/// Data before `cutoff` may expire.
+/// Chooses the archive's next maintenance job, if one is due. Data before `cutoff` may expire.
 pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Option<Job> {
     let (start, tip) = manifest.last_span()?;
     let is_sound = |tau| manifest.damaged_until() < Some(tau);

@@ -29,7 +29,8 @@ pub const HEADER: &str = "archive.json";
 pub const HEADER_COPY: &str = "archive-copy.json";
 /// The format version of the header, and of every frame that uses no feature of a later version.
 pub const FIRST_FORMAT: u8 = 1;
-/// The format of edits and checkpoints whose stream positions may have journal heads.
+/// The format number of manifest edits and checkpoints whose stream positions may include each
+/// journal's last commit timestamp (its head).
 pub const FORMAT_WITH_HEADS: u8 = 2;
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
@@ -118,7 +119,8 @@ fn check_format(format: u8, newest: u8) -> Result<()> {
     Ok(())
 }
 
-/// A store, with the header and key that seal and open its frames.
+/// Reads and writes an archive's objects: the store, with the header and the key needed to
+/// checksum, encrypt and decrypt their frames.
 pub struct Objects {
     store: Arc<dyn Store>,
     header: Header,
@@ -150,7 +152,8 @@ impl Objects {
         Ok(())
     }
 
-    /// `owner` is the cluster that the archive must belong to.
+    /// Reads and checks the archive's header. If `owner` is given, fails unless the archive belongs
+    /// to that cluster.
     pub fn open(store: Arc<dyn Store>, key: Option<Key>, owner: Option<Uuid>) -> Result<Objects> {
         let header = Header::read(&*store)?;
         if owner.is_some_and(|owner| owner != header.cluster_id) {
@@ -205,8 +208,8 @@ impl Objects {
             }
             let text = serde_json::to_vec_pretty(&self.header).expect("plain data");
             self.store.create(name, text.into())?;
-            // A missing copy is not reported as damage, because this is also how the copy is first
-            // created.
+            // Do not report a missing backup copy of the header as damage, because this function
+            // also creates that copy for the first time.
             if name == HEADER || !is_missing {
                 repaired = Some(error);
             }

@@ -1,7 +1,7 @@
-//! The time by which data expires. Expiry cannot be undone, so it does not follow a jump of the
-//! clock.
+//! Computes the time that decides which archived data expires. Expiry cannot be undone, so this
+//! time does not follow a jump of the wall clock.
 //!
-//! The *confirmed time* moves towards the wall time at the archive's end, but at most a few times
+//! This *confirmed time* moves towards the wall time at the archive's end, but at most a few times
 //! as fast as the archiver's monotonic clock runs. It keeps up with a correct clock, catches up
 //! gradually after the cluster was stopped, and hardly moves while a clock is briefly wrong. It is
 //! stored in the archive, so a restart does not advance it either.
@@ -17,32 +17,35 @@ use crate::manifest::Manifest;
 use crate::time::WallTime;
 
 const FOLDER: &str = "clock";
-/// The confirmed time runs at most this many times as fast as the monotonic clock. A cluster that
-/// is up for a quarter of the time still keeps up.
+/// The time that is trusted for expiring old data advances at most this many times as fast as the
+/// monotonic clock. So it still keeps up with the wall clock in a cluster that runs only a quarter
+/// of the time.
 const MAX_SPEED: u64 = 4;
 /// The monotonic clock counts as having advanced by at most this much between two readings, because
 /// in a virtual machine it can jump too.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// On a store that charges for requests, the confirmed time is stored, and data expires, in steps
-/// of this size.
+/// On a store that charges for requests, `ExpiryClock` stores its time, and old data expires, only
+/// in steps of this size.
 const METERED_STEP_NANOS: u64 = 3_600 * 1_000_000_000;
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Tracks the confirmed time. Wall times are in nanoseconds.
+/// Tracks the wall-clock time that is trusted for expiring old data (the *confirmed time*). Wall
+/// times are in nanoseconds.
 #[derive(Default)]
 pub struct ExpiryClock {
-    /// The confirmed time, and the monotonic clock when it was set.
+    /// The wall-clock time that is trusted for expiring old data, and the reading of the monotonic
+    /// clock when that time was set.
     confirmed: Option<(u64, Duration)>,
     stored: Option<u64>,
 }
 
 impl ExpiryClock {
-    /// Advances the confirmed time, and returns the timestamp before which data may expire.
-    /// `monotonic` is the current reading of a monotonic clock.
+    /// Advances the wall-clock time that is trusted for expiry, and returns the timestamp before
+    /// which data may expire. `monotonic` is the current reading of a monotonic clock.
     pub fn cutoff(
         &mut self,
         archive: &Archive,
@@ -68,7 +71,8 @@ impl ExpiryClock {
             && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= store_step)
         {
             self.stored = Some(confirmed);
-            // A full store must not prevent the expiry that frees it.
+            // Only log a failed write. If the store is full, the expiry that would free space must
+            // still run.
             if let Err(error) = store_time(archive, confirmed) {
                 tracing::warn!(%error, "could not store the time by which the archive expires");
             }
@@ -78,16 +82,16 @@ impl ExpiryClock {
     }
 }
 
-/// The confirmed time to start from if the archive stores none. It is chosen so that no more data
-/// expires than already has.
+/// The wall-clock time from which `ExpiryClock` starts if the archive stores none. It is chosen so
+/// that no more data expires than already has.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };
     manifest.wall_time(first).nanos().saturating_add(waited)
 }
 
-/// The name and time of each object that stores a confirmed time. The time is parsed from the
-/// object's name, so damaged contents cannot change it.
+/// Lists the objects that store a wall-clock time confirmed for expiring old data, as pairs of name
+/// and time. The time is parsed from the object's name, so damaged contents cannot change it.
 fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
     let parse = |(name, _): (String, u64)| {
         let time = name.split_once('/')?.1.get(..20)?.parse().ok()?;

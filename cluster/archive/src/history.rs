@@ -30,20 +30,21 @@ use crate::stream::{JournalHeads, JournalReader, StreamPosition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The position is on this node's history: streaming from it yields exactly the commits that
-    /// the consumer lacks.
+    /// The stream position is on this node's history: streaming from it yields exactly the commits
+    /// that the archive or standby lacks.
     Continues,
-    /// This node has not reached the position. Either it lags, or it was rolled back and has made
-    /// no commit since.
+    /// This node's journals have not reached the stream position being checked. Either the node
+    /// lags, or its data directory was rolled back and it has committed nothing since.
     Behind,
     Diverged,
 }
 
 struct JournalScan {
-    /// The timestamp of the journal's last commit that is in an entry up to the stream position, or
-    /// is at or before the position's watermark.
+    /// The timestamp of the journal's last commit that the stream position covers. A commit is
+    /// covered if its entry is at or before the position's entry, or if its timestamp is at or
+    /// before the position's watermark.
     head: Timestamp,
-    /// The journal ends before the position.
+    /// Whether the journal ends before the stream position that was scanned for.
     is_short: bool,
 }
 
@@ -76,9 +77,9 @@ fn scan_journal(
     Ok(JournalScan { head, is_short: false })
 }
 
-/// Returns `position` with the head of each journal filled in. The position must be on this node's
-/// history, and local storage must have reached it. Blocks on the disk. Fails with
-/// [`Error::Trimmed`] if the journals no longer reach back to the position.
+/// Returns `position` with each journal's head (the timestamp of its last commit) filled in. The
+/// position must be on this node's history, and local storage must have reached it. Blocks on the
+/// disk. Fails with [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn with_heads(
     position: StreamPosition,
     journals: &dyn JournalReader,
@@ -97,9 +98,9 @@ pub fn with_heads(
 }
 
 /// Checks whether `position` is on this node's journal history. `applied` is local storage's
-/// watermark, read before the call. `snapshot` is the timestamp of the snapshot that the consumer
-/// started from, whose commits it has not seen, or zero. Fails with [`Error::Trimmed`] if the
-/// journals no longer reach back to the position.
+/// watermark, read before the call. If the archive or standby started from a snapshot instead of
+/// from individual commits, `snapshot` is that snapshot's timestamp; otherwise it is zero. Fails
+/// with [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,
@@ -109,8 +110,8 @@ pub fn judge(
     let watermark = position.watermark;
     let last_seen = position.last_commit.map(|(_, tau)| tau);
     let latest_allowed = last_seen.map_or(watermark, |tau| tau.max(snapshot).min(watermark));
-    // An expected commit counts as lost only up to `applied`. A later one may just not have reached
-    // this node yet.
+    // A commit that the stream position expects but the journal lacks counts as lost only if it is
+    // at or before `applied`. A later commit may simply not have reached this node yet.
     let is_lost = |expected: Option<Timestamp>, found: Timestamp| {
         expected.is_some_and(|tau| found < tau && tau <= applied)
     };

@@ -1,7 +1,8 @@
 //! How often the archive of an idle database is extended, on a store that charges for requests.
 //!
-//! Only an edit tells a reader that a time had no commits, rather than commits that were lost. The
-//! archiver and a restore that waits for it both compute the interval from the manifest.
+//! Even an idle period needs a manifest edit: without one, a restore cannot tell whether the period
+//! had no commits or its commits were lost. The archiver, and a restore that waits for the next
+//! edit, both compute the interval from the manifest.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// For this long after the last commit, manifest edits are written at the normal rate. Each edit
-/// contains a copy of its predecessor, so the edit with the last commit soon has a second copy.
+/// For this long after the last commit, the archiver keeps writing manifest edits at the normal
+/// rate. Each edit contains a copy of the previous one, so the edit that archived the last commit
+/// soon has a second copy.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
-/// After this long without commits, the long interval applies.
+/// After this long without commits, the archive is extended only once per `LONG_INTERVAL`.
 const LONG_IDLE: Duration = Duration::from_secs(600);
 pub(crate) const LONG_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -24,9 +26,9 @@ impl Archive {
         let manifest = self.manifest();
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
-        // Keep the normal interval if a snapshot is due, because it needs a recent archive end.
-        // Also keep it before cluster version 3, where nodes would report an old archive end as
-        // lag.
+        // Return `None` for the normal interval if a snapshot is due, because a snapshot can be
+        // taken only while the archive's end is recent. Do so also before cluster version 3, where
+        // nodes would report an old archive end as lag.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

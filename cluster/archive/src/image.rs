@@ -1,4 +1,5 @@
-//! The database at one timestamp, read from a snapshot and the log layers after it.
+//! Reads the state of the database at one timestamp from the archive: from a snapshot layer and the
+//! log layers after it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -112,8 +113,8 @@ impl Image {
     fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
-        // A clone opens its cursors in sequence: for its short scans, starting threads costs more
-        // than the cache misses.
+        // A clone, which reads through a cache, opens its cursors one after another: for its short
+        // scans, starting threads would cost more than the cache misses.
         let cursors = match self.is_cached {
             true => self.readers.iter().map(open).collect(),
             false => map_concurrently(self.objects.store(), &self.readers, open),
@@ -121,8 +122,8 @@ impl Image {
         Ok(Merge::new(cursors?, direction))
     }
 
-    /// Checks that every file exists with its size, and verifies the checksums of up to
-    /// `budget_bytes` of them.
+    /// Checks that every layer file exists and has the expected size, and verifies the checksums of
+    /// files totalling up to `budget_bytes`.
     pub(crate) fn check(&self, mut budget_bytes: u64) -> Result<()> {
         let store = self.objects.store();
         let sizes: HashMap<String, u64> = store.list(layer::FOLDER)?.into_iter().collect();
@@ -158,7 +159,7 @@ impl Rows {
         Ok(None)
     }
 
-    /// The next key that any layer has, which may be that of a deleted row.
+    /// The next key that appears in any layer. Its row may turn out to be deleted.
     pub(crate) fn next_key(&self) -> Option<&[u8]> {
         self.merge.peek().map(|(_, record)| record.key)
     }

@@ -78,7 +78,8 @@ impl Layer {
         (0..self.files.len()).map(|file| self.id.file_name(file))
     }
 
-    /// Fails unless a listing of the store has each file with its size.
+    /// Fails unless each of the layer's files appears with the expected size in `sizes`, a listing
+    /// of the store.
     pub fn check_sizes(&self, sizes: &HashMap<String, u64>) -> Result<()> {
         self.file_names().zip(&self.files).try_for_each(|(name, file)| match sizes.get(&name) {
             Some(size) if *size == file.end => Ok(()),
@@ -107,7 +108,7 @@ struct FileIndex {
     filter: bloom::Bloom,
 }
 
-/// One record. In a snapshot the timestamp is zero.
+/// One key's change in a layer. In a snapshot layer, `tau` is zero.
 #[derive(Clone, Copy, Deserialize)]
 pub struct Record<'a> {
     pub key: &'a [u8],

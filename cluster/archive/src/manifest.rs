@@ -37,16 +37,17 @@ use crate::layer::{Layer, LayerId};
 use crate::stream::StreamPosition;
 use crate::time::{ClockHistory, Target, WallTime};
 
-/// How long the pin of an abandoned restore lasts: 7 days.
+/// How long the pin of an abandoned restore keeps its data from expiring: 7 days.
 const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 
 /// The configuration that a restored cluster inherits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterShape {
     pub adjudicators: u32,
-    /// The order matters, because table ids contain an index into this list.
+    /// The cluster's home regions. Their order matters, because table ids contain an index into
+    /// this list.
     pub home_regions: Vec<String>,
-    /// Rows may use the formats of this version.
+    /// The cluster version. Archived rows may use the formats of this version.
     pub version: ClusterVersion,
     pub parent: Option<Parent>,
 }
@@ -63,7 +64,7 @@ pub struct Parent {
 pub enum PinKind {
     Snapshot,
     Clone,
-    /// A running restore. It expires if the restore is abandoned.
+    /// Protects the data of a running restore. The pin expires if the restore is abandoned.
     Restore,
 }
 
@@ -81,7 +82,7 @@ impl PinKind {
 pub struct Pin {
     pub kind: PinKind,
     pub at: Timestamp,
-    /// The archive's tip when the pin was made.
+    /// The timestamp up to which the archive reached when the pin was made.
     created: Timestamp,
     layers: Vec<LayerId>,
 }
@@ -174,8 +175,9 @@ impl Manifest {
             let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
-        // Expiry also drops the pins of old restores, and measures their age only by commit
-        // timestamps. Expire nothing if that would drop a pin that is not yet old by wall time.
+        // The `Expire` edit also drops the pins of abandoned restores, and measures their age only
+        // by commit timestamps. So expire nothing if that would drop a pin that is not yet old by
+        // wall time.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self
             .pins

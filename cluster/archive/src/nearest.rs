@@ -11,8 +11,9 @@ use crate::manifest::{Manifest, separate_damage};
 use crate::time::{Target, WallTime};
 use crate::verify::incomplete_layers;
 
-/// The maximum number of bytes downloaded to verify the suggested time's layers. For layers beyond
-/// this budget, only the file sizes are checked.
+/// The maximum number of bytes downloaded to verify the layers of an alternative restore time
+/// before it is suggested to the user. For layers beyond this budget, only the file sizes are
+/// checked.
 const CHECK_BYTES: u64 = 256 << 20;
 /// The precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;
@@ -70,9 +71,10 @@ fn nearest_without(
             let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
             let start = first.max(snapshot.to);
             if start <= end {
-                // Also try one microsecond earlier and later. Rounding to a wall time may move
-                // `tau` out of the range, and a pinned timestamp is restored from other layers,
-                // which may be damaged.
+                // Try the time in this range that is nearest to `at`, and also one microsecond
+                // earlier and later. The neighbours are needed because rounding to a wall time may
+                // move `tau` out of the range, and because a pinned timestamp is restored from the
+                // pin's own layers, which may be damaged.
                 let tau = at.clamp(start, end);
                 candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
             }

@@ -1,8 +1,8 @@
-//! Builds the storage of a new cluster from an archive: all rows for a restore, the system tables
-//! for a clone.
+//! Builds the storage of a new cluster from an archive. A restore loads all rows; a clone loads
+//! only the system tables.
 //!
-//! Both can be repeated with the same arguments after any failure, and continue after the last
-//! durable key.
+//! After any failure, a restore or clone can be repeated with the same arguments, and continues
+//! after the last key that was stored durably.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
@@ -25,16 +25,19 @@ use crate::nearest;
 /// Rows pass from the thread that merges to the one that writes in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
-/// After this many keys of an unwanted table, seek past it. A seek costs requests to every layer.
+/// After skipping this many keys of a table that is not being restored, seek past the table.
+/// Seeking is not done at once, because it costs requests to every layer.
 const SEEK_AFTER_KEYS: usize = 10_000;
-/// How much of its base a new clone verifies. The rest is verified when it is read.
+/// How many bytes of the source archive are verified when a clone is created. The remaining data is
+/// verified when the clone reads it.
 const CLONE_CHECK_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Progress {
-    /// Rows and index entries loaded by this run.
+    /// The number of rows and index entries loaded since this restore was started or resumed.
     pub rows: u64,
-    /// Progress in stored bytes of the image's layers.
+    /// The number of stored bytes of the archive's layers that have been read so far, out of
+    /// `total_bytes`.
     pub done_bytes: u64,
     pub total_bytes: u64,
 }
@@ -62,8 +65,9 @@ fn check_consistent(image: &Image) -> Result<()> {
     }
 }
 
-/// Pins `at` if possible, and returns whether it did. An archive that is read-only or has lost an
-/// edit is restored without a pin.
+/// Tries to pin the restore point `at`, so that its data cannot expire during the restore, and
+/// returns whether that succeeded. If the archive is read-only or its manifest is damaged, the
+/// restore continues without a pin.
 fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
     match archive.pin(name, PinKind::Restore, at) {
         Err(error) if error.is_damage() || matches!(error, Error::Unavailable(_)) => {
@@ -74,8 +78,9 @@ fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
     }
 }
 
-/// Runs `work` on the image at `at`, pinned as `name`. Without write access it reruns `work` when
-/// layers are compacted away.
+/// Runs `work` on the archived database as of `at`, while a pin called `name` keeps its layers from
+/// being deleted. If the archive cannot be written, there is no pin, and `work` is run again
+/// whenever compaction deletes a layer that it needs.
 pub fn with_pin<T>(
     archive: &Archive,
     name: &str,
@@ -128,8 +133,9 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
     clone_as(archive, name, PinKind::Clone, at, engine)
 }
 
-/// Like [`clone`], with a pin of any kind. A restore pin suits a temporary clone: it expires, and
-/// is skipped if the archive cannot be written.
+/// Like [`clone`], but `kind` selects the kind of pin that protects the clone's data in the
+/// archive. `PinKind::Restore` suits a temporary clone: such a pin expires, and is skipped if the
+/// archive cannot be written.
 pub fn clone_as(
     archive: &Archive,
     name: &str,
@@ -169,7 +175,8 @@ pub(crate) fn load(
     std::thread::scope(|scope| {
         let merging = scope
             .spawn(move || produce(image, &KeyRange { start, end }, tables, &sender, on_progress));
-        // If merging fails, the rows before the failure are kept for the next attempt.
+        // If the thread that merges the layers fails, the rows loaded before the failure are kept,
+        // so that a repeated restore continues after them.
         load.append(&mut Received { batches, batch: Batch::default(), next: 0 })?;
         merging.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;

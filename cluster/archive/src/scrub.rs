@@ -14,10 +14,10 @@ use crate::layer::{Layer, LayerId, LayerReader};
 use crate::manifest::{Edit, Manifest, ManifestLog, pins, separate_damage};
 use crate::verify::incomplete_layers;
 
-/// A round ends after verifying this many layer files or bytes.
+/// One round of scrubbing ends after verifying this many layer files or bytes.
 const ROUND_FILES: u64 = 32;
 const ROUND_BYTES: u64 = 4 << 20;
-/// The pause between rounds keeps the load on the store below these rates.
+/// The pause between scrubbing rounds is chosen to keep the load on the store below these rates.
 const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
@@ -26,8 +26,8 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// that length.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a store that charges for requests, the layer files are listed this often. The pause between
-/// full rounds starts at this value and doubles up to a limit.
+/// On a store that charges for requests, the scrubber lists the layer files this often. The pause
+/// between its full verification rounds starts at this value and doubles up to a limit.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
@@ -40,7 +40,8 @@ pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
     rounds: u32,
-    /// The time since the last round. The next round starts no sooner than `pause`.
+    /// The time since the last full scrubbing round. The next one starts only once this has reached
+    /// `pause`.
     waited: Duration,
     pause: Duration,
 }
@@ -105,7 +106,8 @@ impl Scrubber {
         Ok(Duration::from_secs(seconds).max(MIN_PAUSE) * factor)
     }
 
-    /// Returns how many files and bytes it has read.
+    /// Verifies the next layer files, continuing after the last one verified. Returns the number of
+    /// files and bytes read.
     fn verify_next_files(&mut self, archive: &Archive, manifest: &Manifest) -> Result<(u64, u64)> {
         let all = manifest.layers().values();
         let all = all.flat_map(|layer| (0..layer.files.len()).map(move |file| (layer, file)));

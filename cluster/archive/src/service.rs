@@ -39,9 +39,10 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout for reaching a quorum, and for the store while an operator waits.
+/// The timeout for reaching a quorum, and for object store requests that an operator's command is
+/// waiting for.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a node's start and stop wait for the archive.
+/// How long a starting or stopping node waits for the archive to catch up.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The service's interface to the node's cluster.
@@ -52,12 +53,13 @@ pub trait Cluster: Send + Sync {
     /// Sends a report to [`BackupService::receive`] of all other nodes. It may be lost.
     fn broadcast(&self, report: Bytes);
 
-    /// Resolves when the writes are visible on this node.
+    /// Commits the writes. The future completes when they are visible on this node.
     fn commit(&self, writes: Vec<Write>) -> BoxFuture<std::result::Result<(), String>>;
 
     fn shape(&self) -> ClusterShape;
 
-    /// How much journal this node can afford to keep for the archive now.
+    /// How many bytes of journal entries this node can currently afford to keep untrimmed until
+    /// they are archived.
     fn journal_budget_bytes(&self) -> u64;
 }
 
@@ -72,7 +74,8 @@ pub struct Config {
     /// This node's archive key file. It is used if the key file named in the cluster's settings
     /// does not exist on this node.
     pub key_file: Option<PathBuf>,
-    /// A witness stores no settings, and takes them from the archiver's reports.
+    /// Whether this node is a witness. A witness does not store the backup settings, and takes them
+    /// from the archiver's progress reports.
     pub is_witness: bool,
 }
 
@@ -83,8 +86,8 @@ pub enum IfUnavailable {
     Accept,
 }
 
-/// The archiver's broadcast. It is JSON, so that fields can be added. `null` means that backup was
-/// turned off.
+/// The progress report that the archiver broadcasts to the other nodes. It is sent as JSON, so that
+/// fields can be added. A JSON `null` in its place means that backup was turned off.
 #[derive(Clone, Serialize, Deserialize)]
 struct Report {
     settings: Settings,
@@ -92,7 +95,8 @@ struct Report {
     epoch: u64,
     tip: StreamPosition,
     summary: Summary,
-    /// See [`Status::unchanged_until`].
+    /// If set, nothing was committed between the latest restorable time and this time. See
+    /// [`Status::unchanged_until`].
     #[serde(default)]
     unchanged_until: Option<WallTime>,
     is_shipping: bool,
@@ -105,7 +109,7 @@ struct State {
     settings: Settings,
     election: Election,
     archiver: Option<Arc<Archiver>>,
-    /// The newest report, which may be this node's own.
+    /// The newest progress report from the archiver, which may be this node.
     report: Option<Report>,
     /// Why this node could not open, claim or append to the archive.
     error: Option<String>,
@@ -115,7 +119,7 @@ struct State {
     maintenance_error: Option<String>,
     /// Journal entries were trimmed before they were archived, to keep the disk from filling up.
     is_over_budget: bool,
-    /// A caller is waiting for this timestamp to be archived.
+    /// The timestamp that a caller is waiting to see archived.
     wanted: Timestamp,
     /// Set if this node should make a heartbeat commit, which causes the archiver on another node
     /// to extend the restorable window.
@@ -274,7 +278,7 @@ impl BackupService {
         retention.set(Holder::Backup, Some(&keep_after));
     }
 
-    /// Processes another node's report.
+    /// Processes the backup progress report that another node has sent.
     pub fn receive(&self, body: &[u8]) {
         let Ok(report) = serde_json::from_slice::<Option<Report>>(body) else {
             return tracing::warn!("could not decode a backup report");
@@ -404,8 +408,8 @@ impl BackupService {
         let before = Settings::read(&self.config.source.storage)?;
         let mut change = change.clone();
         if before.destination.is_none() {
-            // While backup is off, store this node's `--archive-key-file` only if the same change
-            // also sets an archive location.
+            // While backup is off, put the key file from this node's `--archive-key-file` into the
+            // cluster's settings only if the same change also sets an archive location.
             let own = self.config.key_file.clone();
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),
@@ -454,7 +458,8 @@ impl BackupService {
         Err(Error::NotReady(format!("the archive has not caught up; backup is {}", self.status())))
     }
 
-    /// An archived timestamp, and the digest of the cluster's own rows at it.
+    /// Waits until the acknowledged commits are archived. Returns that timestamp and a digest of
+    /// the cluster's own rows as of it, for comparison with the backup.
     pub async fn digest(&self) -> Result<(Timestamp, Digest)> {
         if !self.config.cluster.candidates().contains(&self.config.node) {
             return Err(Error::Invalid(
@@ -465,11 +470,12 @@ impl BackupService {
         Ok((at, blocking(move || Digest::of_storage(&*rows, at)).await?))
     }
 
-    /// Before a clean stop: archives the last commits, if this node archives and the store answers
-    /// in time.
+    /// Called before a clean stop. If this node is the archiver, archives the last commits,
+    /// provided that the store answers in time.
     pub async fn finish(&self) {
         let Some(archiver) = self.state.lock().archiver.clone() else { return };
-        // Without a quorum, the commits that storage has applied can still be archived.
+        // Try to catch up with all acknowledged commits. A failure is ignored: without a quorum,
+        // the commits that storage has already applied can still be archived.
         let _ = timeout(REPORT_INTERVAL, self.reach_now()).await;
         let ship_all = async {
             while worker::ship(self, &archiver).await? {}

@@ -18,10 +18,12 @@ use crate::error::{Error, Result};
 use crate::history::{self, Verdict};
 use crate::stream::{JournalReader, StreamPosition};
 
-/// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
+/// The key tag of those rows in the sequence table that assign ranges of temporary table ids to
+/// nodes.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
-/// The key of a row that exists while a standby is seeding, when its other rows are inconsistent.
+/// The key of a marker row that exists only while a standby is copying the primary's rows. During
+/// that time the standby's other rows are inconsistent.
 pub fn seeding_key() -> Bytes {
     Bytes::copy_from_slice(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
 }
@@ -45,14 +47,15 @@ pub fn is_archived(key: &[u8]) -> bool {
 #[derive(Clone)]
 pub struct Source {
     pub journals: Arc<dyn JournalReader>,
-    /// This node's replica.
+    /// This node's local storage.
     pub storage: Arc<Storage>,
-    /// All storage shards, wherever they are.
+    /// Reads the rows of all storage shards, whether they are stored on this node or on others.
     pub rows: Arc<dyn ReadStorage>,
 }
 
 impl Source {
-    /// The position that local storage has reached in the commit stream, without heads.
+    /// The position that local storage has reached in the commit stream. Its `heads` field is left
+    /// empty.
     pub fn position(&self) -> StreamPosition {
         let mut applied = self.storage.applied();
         for journal in self.journals.journals() {
@@ -77,7 +80,9 @@ impl Source {
                 Err(error) => return Err(error),
             }
         }
-        // Storage's outcome record identifies the commit by its id, and outlasts trimming.
+        // Also check that the position's last commit is in storage's outcome records. Such a record
+        // identifies the commit by its transaction id, and still exists after the journal has been
+        // trimmed.
         if let Some((id, tau)) = position.last_commit
             && tau <= applied
             && applied.nanos_since(tau) < self.storage.options().outcome_retention_nanos

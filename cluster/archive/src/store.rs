@@ -15,14 +15,16 @@ use bytes::Bytes;
 pub use self::location::Location;
 use crate::error::Result;
 
-/// Immutable objects by name, with read-after-write consistency. It displays as its URL.
+/// An object store: immutable named objects with read-after-write consistency. Its `Display` output
+/// is its URL.
 pub trait Store: std::fmt::Display + Send + Sync {
-    /// Atomically and durably creates an object; `false` if the name is taken. After an error it
-    /// may exist, or appear later.
+    /// Atomically and durably creates an object. Returns `false` if the name is taken. After an
+    /// error, the object may exist anyway, or appear later.
     fn create(&self, name: &str, bytes: Bytes) -> Result<bool>;
 
-    /// Reads an object or a part of it; the result is shorter if the object is. Fails with
-    /// [`crate::Error::Missing`].
+    /// Reads an object, or a byte range of it. If the object ends before the range does, the result
+    /// is shorter than the range. Fails with [`crate::Error::Missing`] if the object does not
+    /// exist.
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes>;
 
     /// Full names and sizes of the objects in a folder, in any order.
@@ -69,7 +71,8 @@ impl Activity {
     }
 }
 
-/// Maps `items` in order, overlapping the store's round trips.
+/// Applies `map` to `items` concurrently, so that the requests to the store overlap. The results
+/// are in the order of `items`.
 pub(crate) fn map_concurrently<T: Sync, U: Send>(
     store: &dyn Store,
     items: &[T],

@@ -83,7 +83,7 @@ pub fn earliest(mut one: Positions, other: Positions) -> Positions {
     one
 }
 
-/// A consumer of the stream that holds back trimming.
+/// A reader of the commit stream that keeps the journals from being trimmed past what it has read.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
     Backup,
@@ -98,15 +98,16 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Must be called before the journals are first trimmed.
+    /// Starts with all journal entries retained. Must be called before the journals are first
+    /// trimmed.
     pub fn new(journals: Arc<journal::Node>) -> Arc<Retention> {
         journals.retain_after(Some(&Positions::new()));
         let needed = Mutex::new([Some(Positions::new()), Some(Positions::new())]);
         Arc::new(Retention { journals, needed })
     }
 
-    /// Records that `holder` needs the entries after these positions. `None` means that it needs no
-    /// entries.
+    /// Records that `holder`, a reader of the commit stream, still needs the journal entries after
+    /// these positions, so that they are not trimmed. `None` means that it needs no entries.
     pub fn set(&self, holder: Holder, after: Option<&Positions>) {
         let mut needed = self.needed.lock();
         needed[holder as usize] = after.cloned();
@@ -126,8 +127,8 @@ fn broken(error: MergeError) -> Error {
 }
 
 impl CommitStream {
-    /// The position must lie on the history of the journals that are read; see
-    /// [`crate::Source::judge`].
+    /// Starts a stream at `position`, which must lie on the history of the journals that will be
+    /// read; see [`crate::Source::judge`].
     pub fn new(position: StreamPosition) -> CommitStream {
         let merge = Merge::new(&position.positions, position.watermark);
         CommitStream { merge, read_up_to: position.positions.clone(), position }
@@ -137,9 +138,9 @@ impl CommitStream {
         &self.position
     }
 
-    /// The next commits in order, until the stream has passed `watermark` or they take about
-    /// `max_bytes` of memory. Local storage must have reached `watermark`. Commits with equal
-    /// timestamps are never separated.
+    /// Returns the next commits in timestamp order. Stops when the stream has passed `watermark`,
+    /// or when the commits take about `max_bytes` of memory. Commits with equal timestamps are
+    /// always returned together. Local storage must have reached `watermark`.
     pub fn pull(
         &mut self,
         journals: &dyn JournalReader,

@@ -9,7 +9,7 @@ use crate::archive::Archive;
 use crate::manifest::{Manifest, Parent, PinKind};
 use crate::time::WallTime;
 
-/// Every instant from `from` to `to` can be restored.
+/// A time range in which the database can be restored to any instant, from `from` to `to`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Window {
     pub from: WallTime,
@@ -41,19 +41,21 @@ pub struct Summary {
     pub latest_restorable: Option<WallTime>,
     /// The time ranges that can be restored. There is more than one if the archive has gaps.
     pub windows: Vec<Window>,
-    /// Oldest first.
+    /// The pinned points in time, such as named snapshots, oldest first.
     pub backups: Vec<Backup>,
     pub size_bytes: u64,
     /// An object with data up to this time was found damaged.
     pub damaged_until: Option<WallTime>,
-    /// The damage also affects the latest times, until a new snapshot is complete.
+    /// Whether the damage also prevents restoring the most recent times. This lasts until a new
+    /// snapshot is complete.
     pub is_end_damaged: bool,
     /// Descriptions of damage to objects other than layers, and of its repair.
     pub damage: Vec<String>,
     pub parent: Option<Parent>,
 }
 
-/// The restorable windows, rounded inwards so that the displayed ends can be restored.
+/// The restorable time ranges as wall times. Their ends are rounded inwards, so that each displayed
+/// time can itself be restored.
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);

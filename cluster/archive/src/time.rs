@@ -8,10 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 
 const MAX_NAME_BYTES: usize = 63;
-/// Smaller changes of the clock offset are not recorded.
+/// The archive records a change in the offset between commit timestamps and wall time only if it is
+/// larger than this.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// A clock offset that shrinks gradually is recorded in small steps, each of which skips some wall
-/// time. A skip shorter than this is treated as such a step and not as a clock jump.
+/// When the offset between commit timestamps and wall time shrinks gradually, it is recorded in
+/// small steps, and each step skips some wall time. A skip shorter than this is treated as such a
+/// step and not as a clock jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -99,7 +101,7 @@ fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     let is_letter = |one: char| one.is_ascii_alphabetic();
     let is_offset = |zone: &str| zone.starts_with(['+', '-']);
     let mut words: Vec<&str> = text.split_whitespace().collect();
-    // Go prints the zone's abbreviation after its offset.
+    // Drop a zone abbreviation that follows the offset, as in the times that Go programs print.
     if let [_, _, offset, name] = words[..]
         && is_offset(offset)
         && (name.chars().all(is_letter) || is_offset(name) && offset.starts_with(name))
@@ -113,7 +115,8 @@ fn parse_time(text: &str) -> Option<jiff::Timestamp> {
         if is_offset(zone) {
             return format!("{local}{zone}").parse().ok();
         }
-        // jiff would read a lone date as midnight, and ignore an offset.
+        // Reject a date without a time, and a time that also has an offset. jiff would read the
+        // first as midnight, and ignore the offset of the second.
         if !local.contains(':') || local.parse::<jiff::Timestamp>().is_ok() {
             return None;
         }
@@ -185,7 +188,8 @@ impl ClockHistory {
         for &(after, offset) in self.0.iter().rev() {
             match wall.plus_nanos(offset) {
                 tau if tau > end && tau.nanos_since(end) < SLEW_NANOS => return end,
-                // The clock may have shown this time before it was set back.
+                // `time` is later than this period of the clock's history, but the clock may have
+                // shown it in an earlier period, before it was set back. Keep searching.
                 tau if tau > end => jump = jump.or(Some(end)),
                 tau if tau > after => return tau,
                 _ => {}

@@ -50,7 +50,8 @@ impl Digest {
     }
 }
 
-/// Makes the archiver take a new snapshot, if this process may write to the archive.
+/// Records the damage in the manifest, which makes the archiver take a new snapshot. Only logs a
+/// warning if this process cannot write to the archive.
 fn report_damage(archive: &Archive, until: Timestamp) {
     if let Err(error) = archive.commit(&Edit::ReportDamage { until }) {
         tracing::warn!(%error, "could not record the damage in the archive");
@@ -82,7 +83,8 @@ pub fn check_complete(archive: &Archive) -> Result<()> {
     manifest.loss().cloned().or(needed.map(|(_, error)| error)).map_or(Ok(()), Err)
 }
 
-/// Reads every object and returns the number of layer files. Fails with the newest damage.
+/// Reads and verifies every object, and returns the number of layer files. If several layers are
+/// damaged, fails with the error of the newest one.
 pub fn check_objects(archive: &Archive) -> Result<usize> {
     let mut layers: Vec<_> = archive.manifest().layers().values().cloned().collect();
     layers.sort_by_key(|layer| std::cmp::Reverse(layer.to));

@@ -37,7 +37,7 @@ const FILE: &str = "last-start.json";
 pub enum Provenance {
     Original,
     Copy,
-    /// A detached copy whose next start has to complete the detach.
+    /// A copy on which `quorate cluster detach` has run. The next start has to complete the detach.
     Detaching,
 }
 
@@ -60,7 +60,7 @@ struct LastStart {
     place: Option<Location>,
     /// The cluster id under which a copy runs.
     copy_id: Option<Uuid>,
-    /// The cluster id of a detach that is not complete.
+    /// The new cluster id, while `quorate cluster detach` has begun but is not complete.
     detached_id: Option<Uuid>,
 }
 
@@ -93,7 +93,8 @@ impl Location {
             && (self.device == last.device || self.path == last.path)
     }
 
-    /// Whether every host can have this address at the same time.
+    /// Whether the node address is a loopback or wildcard address, which every host can have at the
+    /// same time.
     fn has_local_address(&self) -> bool {
         match self.node_addr.parse::<SocketAddr>() {
             Ok(address) => address.ip().is_loopback() || address.ip().is_unspecified(),
@@ -101,8 +102,8 @@ impl Location {
         }
     }
 
-    /// Whether the directory that last ran is a different one and still exists at its recorded
-    /// path.
+    /// Whether the directory in which the node last ran (`last`) is not this one and still exists
+    /// at its recorded path. If so, this directory is a copy.
     fn original_still_exists(&self, last: &Location) -> bool {
         !self.is_same_directory(last)
             && Location::of(Path::new(&last.path), "")
@@ -119,7 +120,8 @@ impl Location {
             // disk keeps the inodes.
             (true, false) => is_other_host || is_other_machine,
             (false, true) => self.has_local_address() && (is_other_host || is_other_machine),
-            // The host name is ignored, because a recreated container gets a new one.
+            // The directory and the node address are unchanged. A new host name alone does not
+            // indicate a copy, because a recreated container gets one too.
             (true, true) => self.has_local_address() && is_other_machine,
         }
     }
@@ -149,7 +151,8 @@ fn with_second_half(id: Uuid, half: u64) -> Uuid {
     Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
 }
 
-/// Deterministic, so that copies of all nodes of a cluster form a cluster together.
+/// The cluster id that a copied data directory runs under. It is computed from the original id
+/// alone, so that the copies of all nodes of a cluster form a cluster together.
 fn id_of_copy(original: Uuid) -> Uuid {
     const ODD_STEP: u64 = 0x1e37_79b9_7f4a_7c15;
     with_second_half(original, original.as_u64_pair().1.wrapping_add(ODD_STEP))
@@ -159,7 +162,8 @@ fn take_id(identity: &mut Identity, cluster_id: Uuid) {
     (identity.cluster_id, identity.standby_of) = (cluster_id, None);
 }
 
-/// Records this start, and gives a copy its cluster id. Runs before the node contacts anything.
+/// Detects whether the directory is a copy, gives a copy a cluster id of its own, and records this
+/// start. Must run before the node contacts any other node or the archive.
 pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exit> {
     let path = directory.path.clone();
     let last = if directory.is_new { LastStart::default() } else { LastStart::read(&path)? };
@@ -175,14 +179,16 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // Record no location during a detach. No other directory has the new cluster id yet, so this
-    // one cannot be a copy.
+    // While `quorate cluster detach` is unfinished, do not record the directory's location, which
+    // serves to detect copies. No other directory has the new cluster id yet, so this one cannot be
+    // a copy.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;
     }
-    // A node with a full disk must still start. Its next start computes the same result.
+    // A failed write only logs a warning, because a node with a full disk must still start. The
+    // next start computes the same record again.
     if next != last
         && let Err(error) = next.write(&path)
     {
@@ -228,7 +234,7 @@ mod tests {
     const ADDRESS: &str = "127.0.0.1:7432";
 
     #[test]
-    fn move_is_distinguished_from_copy() {
+    fn moved_data_directory_is_distinguished_from_a_copied_one() {
         let files: fn(&mut Location) = |place| (place.inode, place.created) = (8, Some(2));
         let path: fn(&mut Location) = |place| place.path = "/other".to_owned();
         let device: fn(&mut Location) = |place| place.device = 2;
@@ -271,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_remains_a_copy_until_confirm_move_or_detach() {
+    fn copied_data_directory_counts_as_a_copy_until_confirm_move_or_detach() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let [first, moved, detached] = ["a", "b", "c"].map(|name| parent.path().join(name));
         let (_, original) = start(&first, ADDRESS);

@@ -21,7 +21,8 @@ use crate::origin;
 
 const IDENTITY_FILE: &str = "quorate.json";
 const LOCK: &str = "lock";
-/// `quorate init` writes the identity here, and then links it as the identity file.
+/// The temporary file to which `quorate init` writes the identity, before it hard-links the file
+/// under its final name.
 const INIT_DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless `--certs-dir` names another.
 pub const CERTIFICATES: &str = "certs";
@@ -35,8 +36,8 @@ pub const PASSWORD_FILE: &str = "admin-password";
 pub struct Running {
     pub pid: u32,
     pub sql_addr: String,
-    /// The host that local clients connect to, which differs from a wildcard or resolved
-    /// `sql_addr`.
+    /// The host name that local clients should connect to. It can differ from `sql_addr`, which may
+    /// be a wildcard or a resolved address.
     #[serde(default)]
     pub sql_host: Option<String>,
     pub http_addr: String,
@@ -57,7 +58,7 @@ pub struct DataDirectory {
     pub path: PathBuf,
     pub identity: Identity,
     pub is_new: bool,
-    /// Set by [`crate::copies::examine`].
+    /// Whether the directory is the original or a copy. Set by [`crate::copies::examine`].
     pub provenance: Provenance,
     _lock: File,
 }
@@ -97,7 +98,8 @@ impl DirectoryLock {
             create_private(path).map_err(|e| from_io(path, "create", &e))?;
         }
         let lock = take_lock(&path.join(LOCK))?;
-        // A file left by a crash names ports that may belong to another node by now.
+        // Remove any `running.json` left by a crash, because the ports in it may belong to another
+        // node by now.
         let _ = std::fs::remove_file(path.join("running.json"));
         Ok(DirectoryLock { path: path.to_owned(), identity_file, lock })
     }
@@ -124,14 +126,16 @@ impl DirectoryLock {
             && read_identity(&self.identity_file).is_ok_and(|identity| identity.joined.is_none())
     }
 
-    /// Makes the directory new again; requires [`DirectoryLock::is_init_pending`].
+    /// Undoes `quorate init` by removing the identity file. Call this only if
+    /// [`DirectoryLock::is_init_pending`] is true.
     pub fn undo_init(&self) -> Result<(), Exit> {
         std::fs::remove_file(&self.identity_file)
             .map_err(|error| from_io(&self.identity_file, "remove", &error))
     }
 
-    /// Opens the directory of a node that a cluster has just admitted. The identity replaces that
-    /// of a concurrent `quorate init`, or of an ephemeral node that has left.
+    /// Opens the directory of a node that a cluster has just admitted, and stores `identity` in it.
+    /// This overwrites any identity left by a concurrent `quorate init`, or by an ephemeral node
+    /// that has left its cluster.
     pub fn open_admitted(
         self,
         config: &ClusterConfig,
@@ -229,7 +233,8 @@ pub fn check_restorable(path: &Path) -> Result<(), Exit> {
     Err(Exit::new(Code::DataDirectory, message))
 }
 
-/// Initializes a new cluster, even while a node with `--join` is waiting on the directory.
+/// Writes the identity of a new cluster to the directory. This also works while a node started with
+/// `--join` is running on the directory and waiting to join.
 pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
     let identity_file = path.join(IDENTITY_FILE);
     std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
@@ -253,7 +258,8 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
     }
 }
 
-/// If a node is waiting on the directory, waits until it has accepted or undone [`initialize`].
+/// Called after `quorate init`. If a node is already running on the directory and waiting to join,
+/// waits until that node has either accepted or undone [`initialize`].
 pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
     const TIMEOUT: Duration = Duration::from_secs(60);
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -366,8 +372,9 @@ fn is_unlocked(path: &Path) -> bool {
 
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
-    // An interrupted first start, init or restore leaves the lock or a temporary file. Certificates
-    // may be installed before the first start. A new file system has lost+found.
+    // These entries do not count as contents: the lock or a temporary file from an interrupted
+    // first start, init or restore; certificates installed before the first start; and the
+    // `lost+found` of a new file system.
     let unfinished =
         [IDENTITY_FILE, INIT_DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
     let is_allowed = |name: std::ffi::OsString| {
@@ -377,8 +384,8 @@ fn is_empty(path: &Path) -> Result<bool, Exit> {
     Ok(entries.all(|entry| entry.is_ok_and(|entry| is_allowed(entry.file_name()))))
 }
 
-/// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds
-/// for an instant.
+/// Takes the exclusive file lock. Fails at once if another node holds it exclusively, but retries
+/// while the only obstacle is the shared lock that [`running`] takes briefly.
 fn lock_exclusively(file: &File) -> rustix::io::Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let begun = std::time::Instant::now();
@@ -481,7 +488,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_checks_lock_format_and_initial_options() {
+    fn opening_a_data_directory_checks_its_lock_format_and_initial_options() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let first = DataDirectory::open(&path, Some(2), true).expect("new");

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The minimum interval between two `statvfs` calls for small transactions.
 const REFRESH_MS: u64 = 20;
-/// The space reserved per byte of a transaction, which is written to the journal and the engine's
-/// log, and again by flushes and compactions.
+/// How many bytes of free space are required per byte of a transaction. Each byte is written to the
+/// journal and to the storage engine's log, and again by flushes and compactions.
 const COPIES: u64 = 4;
 
 pub struct DiskUsage {
@@ -63,7 +63,7 @@ impl SpaceGuard {
         self.usage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
     }
 
-    /// `None` if `statvfs` fails.
+    /// The free and total space of the disk, or `None` if `statvfs` fails.
     pub fn usage(&self) -> Option<DiskUsage> {
         let disk = rustix::fs::statvfs(&self.path).ok()?;
         Some(DiskUsage {
@@ -73,7 +73,7 @@ impl SpaceGuard {
         })
     }
 
-    /// Whether the last transaction was refused.
+    /// Whether the last transaction was refused for lack of disk space.
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transaction_is_rejected_only_below_the_reserve() {
+    fn transaction_is_rejected_only_if_free_disk_space_is_below_the_reserve() {
         let folder = tempfile::tempdir().expect("temporary directory");
         let roomy = SpaceGuard::new(folder.path().to_owned(), 1);
         assert!(roomy.admits(1, 1_000) && !roomy.is_full());

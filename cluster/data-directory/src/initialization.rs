@@ -72,15 +72,16 @@ pub struct Initializer<'a> {
     pub has_init_flag: bool,
     /// The resolved `--node-addr`.
     pub node_addr: SocketAddr,
-    /// Whether `--node-addr` was given as a host name on a secure node, which may then listen on
-    /// all interfaces.
+    /// Whether the node uses TLS and its `--node-addr` was given as a host name. Such a node may
+    /// listen on all interfaces.
     pub is_named: bool,
     pub lock: &'a DirectoryLock,
     pub transport: &'a TransportConfig,
 }
 
 impl Initializer<'_> {
-    /// Confirms a `quorate init` that ran before this start.
+    /// Checks a `quorate init` that ran before this start against the `--join` addresses. If one of
+    /// them already belongs to a cluster or is creating one, undoes the `init` and fails.
     pub async fn confirm(&self) -> Result<(), Exit> {
         let Some(member) = self.find_member(Absent::NotStartedYet).await? else { return Ok(()) };
         self.lock.undo_init()?;
@@ -118,8 +119,8 @@ impl Initializer<'_> {
         }
     }
 
-    /// Fails if this node listens on loopback only while the list has other hosts. Such nodes would
-    /// each find the others absent, and each create a cluster.
+    /// Fails if this node listens only on loopback while the `--join` list names other hosts. Nodes
+    /// configured like that could not reach each other, so each would create a cluster of its own.
     async fn check_reachable(
         &self,
         answers: &BTreeMap<&str, Presence>,
@@ -160,8 +161,9 @@ impl Initializer<'_> {
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
-                // With both `--init` and `quorate init`, two searches run concurrently, and the
-                // other one may have withdrawn this claim. Probe again in that case.
+                // With both `--init` and `quorate init`, two calls of this function run
+                // concurrently. If the other call has withdrawn this node's published claim to
+                // create the cluster, probe the peers again.
                 Decision::Create if !self.transport.claim.is(claim) => {}
                 Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);
@@ -190,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_member_prevents_creation_and_any_unknown_node_delays_it() {
+    fn cluster_creation_is_prevented_by_any_member_and_delayed_by_any_unresponsive_node() {
         let decision = |other: Presence, third: Presence, absent| {
             let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
             match decide(&answers, absent, 5) {

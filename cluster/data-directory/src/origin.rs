@@ -36,15 +36,17 @@ pub struct Origin {
     pub method: Method,
     pub archive: Location,
     pub key_file: Option<PathBuf>,
-    /// `--to` as it was given.
+    /// The restore target, exactly as it was given with `--to`.
     pub to: String,
     pub timestamp: Timestamp,
     pub parent: Parent,
     pub pin: String,
-    /// Marks the temporary clone of `restore --table`, which may have no pin.
+    /// Whether this is the temporary clone that `restore --table` creates. Such a clone may have no
+    /// pin in the source archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_temporary: bool,
-    /// `None` once the first start has applied these options.
+    /// The restore options that the node applies at its first start, or `None` once they have been
+    /// applied.
     pub first_start: Option<FirstStart>,
 }
 

@@ -21,7 +21,8 @@ pub struct SystemPlatform {
     directory: PathBuf,
     disk: DiskOptions,
     space: Arc<SpaceGuard>,
-    /// Disconnects when the crossbar's thread ends.
+    /// A channel that disconnects when the crossbar's thread ends, so that shutdown can wait for
+    /// the thread.
     crossbar_ended: Mutex<Option<mpsc::Receiver<()>>>,
     maintenance: Mutex<Option<Maintenance>>,
 }
@@ -119,7 +120,8 @@ impl Platform for SystemPlatform {
         let (running, ended) = mpsc::channel();
         *self.crossbar_ended.lock() = Some(ended);
         let thread = std::thread::Builder::new().name("crossbar".to_owned()).spawn(move || {
-            // Requests to other nodes need the runtime's sockets and timers.
+            // Enter the tokio runtime, because the crossbar's requests to other nodes need its
+            // sockets and timers.
             let _entered = runtime.enter();
             if let Err(reason) = driver.run() {
                 failure.raise(NodeError::Failed(format!("crossbar: {reason}")));
@@ -140,7 +142,8 @@ impl Platform for SystemPlatform {
 
     fn stop_workers(&self, timeout: Duration) {
         if let Some(ended) = self.crossbar_ended.lock().take() {
-            // Nothing is sent: the call returns when the thread drops its sender.
+            // No message is ever sent on this channel. The call returns when the crossbar thread
+            // ends and drops the sender, or on timeout.
             let _ = ended.recv_timeout(timeout);
         }
         drop(self.maintenance.lock().take());

@@ -39,7 +39,7 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 use crate::DataDirectory;
 
 pub const FILE: &str = "recovery.json";
-/// The folder that keeps the journals' tails as they were before the edit.
+/// The folder in which the ends of the journals are saved before the recovery rewrites them.
 const TAILS: &str = "recovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,7 +48,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub lost: BTreeSet<u32>,
-    /// Node ids and addresses.
+    /// The address of each surviving node, by node id.
     pub survivors: BTreeMap<u32, String>,
     pub keep_later_commits: bool,
 }
@@ -101,7 +101,8 @@ enum OrderResponse {
     Decided(Plan),
 }
 
-/// Receives orders, from the operator and from the other survivors.
+/// This node's part in recovering from the loss of a majority of voters. It receives the recovery
+/// command (`Order`) from the operator or from another surviving node.
 pub struct Recovery {
     /// The latest recovery of this node, as it is stored.
     record: Mutex<Option<Record>>,
@@ -216,14 +217,16 @@ impl Recovery {
         Ok(recovery)
     }
 
-    /// Writes the record before publishing it, so that peers see only durable state.
+    /// Durably writes the recovery record, and only then updates the in-memory copy, so that peers
+    /// see only durable state.
     fn store(&self, directory: &Path, record: &Record) -> Result<(), Exit> {
         record.write(directory)?;
         *self.record.lock() = Some(record.clone());
         Ok(())
     }
 
-    /// Forwards the order until all survivors have stopped, or one returns the plan.
+    /// Agrees on a recovery plan with the other survivors. Keeps sending them the recovery command
+    /// until all have stopped and described their logs, or until one of them returns the plan.
     async fn agree(
         &self,
         directory: &DataDirectory,
@@ -282,12 +285,12 @@ impl Recovery {
         }
     }
 
-    /// Starts a recovery. Repeating the order has no effect.
+    /// Starts the recovery that `order` describes. Repeating the same order has no effect.
     pub fn begin(&self, order: Order) -> Result<(), String> {
         self.answer(order).map(drop)
     }
 
-    /// Resolves when this node must [`stop`].
+    /// Completes when this node has received the command to begin a recovery, and so must [`stop`].
     pub async fn ordered(&self) -> Order {
         let mut orders = self.order.subscribe();
         let order = orders.wait_for(Option::is_some).await.ok().and_then(|order| order.clone());
@@ -316,8 +319,8 @@ impl Recovery {
     }
 }
 
-/// Stops the node's roles and stores the order. Returns the restart that continues with
-/// [`Recovery::resume`].
+/// Stops the node's roles and durably stores the operator's recovery command (`order`). Returns the
+/// `Exit` that restarts the process, which then continues with [`Recovery::resume`].
 pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> Exit {
     member.shutdown().await;
     let record = Record {

@@ -37,11 +37,12 @@ use crate::{ADDRESS_CACHE, DataDirectory, recovery};
 
 const FILE: &str = "rejoin.json";
 const DAMAGED: &str = "damaged";
-/// The files that belong to the old id. Certificates, passwords and access rules stay.
+/// The files that a rejoining node moves aside, because they belong to its old node id.
+/// Certificates, passwords and access rules stay in place.
 const SET_ASIDE: [&str; 6] =
     ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
-/// How long a node that cannot run keeps asking its peers, which may be electing a leader or
-/// starting too.
+/// How long a node that cannot run on its data keeps asking its peers for permission to rejoin. The
+/// peers may be electing a leader, or starting too.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node rejoins automatically at most this often per hour. A disk that keeps damaging files needs
@@ -51,7 +52,7 @@ const REJOINS_PER_HOUR_MAX: usize = 3;
 /// The contents of `rejoin.json`.
 #[derive(Serialize, Deserialize)]
 pub struct Rejoin {
-    /// The id that was given up.
+    /// The node id that this node had before the rejoin.
     node_id: u32,
     pub cluster_id: Uuid,
     pub peers: Vec<String>,
@@ -72,16 +73,17 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 }
 
 impl Rejoin {
-    /// Returns the unfinished rejoin of a locked directory, and whether the directory still has its
-    /// old id. Moves the old files to `damaged/` first.
+    /// Returns the unfinished rejoin recorded in the directory, if any, and whether the directory
+    /// still has its old node id. If it has, the old files are moved to `damaged/`. The caller must
+    /// hold the directory's lock.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
         if identity.gone && identity.node_id == rejoin.node_id {
             set_aside(directory, rejoin.node_id)?;
             if identity.cluster_id != rejoin.cluster_id {
-                // Removes the password of the cluster that was created by mistake. An insecure node
-                // has none.
+                // Remove the admin password file of the cluster that this node created by mistake.
+                // The error is ignored, because an insecure node has no such file.
                 let _ = std::fs::remove_file(directory.join(crate::PASSWORD_FILE));
             }
             return Ok(Some((rejoin, true)));
@@ -110,7 +112,8 @@ fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
     work().map_err(|error| from_io(&target, "move the damaged files to", &error))
 }
 
-/// Gives up the node's id, and returns the restart that joins again.
+/// Starts a rejoin: durably marks this node's id as given up, and returns the `Exit` that restarts
+/// the process, which then joins under a new id.
 fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason: &str) -> Exit {
     let (path, node_id) = (&directory.path, directory.identity.node_id);
     let mut times = recent_rejoins(path);
@@ -135,7 +138,8 @@ pub struct RejoinOptions<'a> {
     pub has_fixed_certificate: bool,
 }
 
-/// Why this node could not join again even if its peers agreed. `nodes` are the last known members.
+/// Returns the local reason, if any, why this node could not rejoin its cluster under a new id even
+/// if its peers allowed it. `nodes` are the last known members.
 fn obstacle(
     options: RejoinOptions<'_>,
     directory: &DataDirectory,
@@ -162,7 +166,8 @@ fn obstacle(
     }
 }
 
-/// A node that may have to be replaced.
+/// The local node, while it is being decided whether it can discard its data and rejoin under a new
+/// id.
 pub struct Candidate<'a> {
     pub options: RejoinOptions<'a>,
     pub directory: &'a DataDirectory,
@@ -252,7 +257,8 @@ pub fn check_log_exists(directory: &DataDirectory, nodes: &[NodeRecord]) -> Resu
     Ok(())
 }
 
-/// Whether corrupt files have kept the node's roles from opening.
+/// Whether `exit` means that the node failed to start because files in its data directory are
+/// corrupt.
 pub fn is_damage(directory: &DataDirectory, exit: &Exit) -> bool {
     let is_overwritten = || overwritten_segment(&SystemFiles, &directory.file("journal")).is_some();
     exit.code == Code::Corrupt || (exit.code == Code::DataDirectory && is_overwritten())
@@ -263,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn set_aside_keeps_latest_files_and_resumes_after_interruption() {
+    fn rejoin_keeps_only_the_latest_damaged_files_and_resumes_moving_them() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| home.path().join(name);
         for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {

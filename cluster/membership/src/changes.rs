@@ -44,8 +44,8 @@ impl MembershipChanges {
         self.is_enabled.load(Ordering::Acquire)
     }
 
-    /// Commits the writes that `decide` derives from the current table. It is called again after a
-    /// conflict.
+    /// Commits the writes that `decide` derives from the current membership table. After a
+    /// conflict, `decide` is called again.
     pub async fn transact<T>(
         &self,
         decide: impl Fn(&MembershipSnapshot) -> Result<(Vec<Write>, T), ChangeError>,
@@ -57,8 +57,8 @@ impl MembershipChanges {
         let started = Instant::now();
         loop {
             self.wait_for(self.context.clock.now().latest).await?;
-            // Use the watermark as the snapshot, not the clock. A new leader's floor may be ahead
-            // of the clock, and it refuses older snapshots.
+            // Use storage's watermark as the snapshot, not the clock. A new shard leader refuses
+            // snapshots below its floor, which may be ahead of the clock.
             let tau_start = storage.watermark();
             let snapshot = view::read(storage.as_ref(), tau_start).map_err(unavailable)?;
             let (writes, result) = decide(&snapshot)?;
@@ -98,8 +98,8 @@ impl MembershipChanges {
         }
     }
 
-    /// Commits an operator's command and returns a message for the operator. It takes effect
-    /// asynchronously.
+    /// Commits an operator's command and returns a message for the operator. The command takes
+    /// effect asynchronously.
     pub async fn execute(&self, command: &Command) -> Result<String, ChangeError> {
         match forwarding::forward(&self.context, command).await {
             Some(answer) => answer,

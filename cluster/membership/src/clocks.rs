@@ -28,20 +28,22 @@ use crate::heartbeat::Heartbeat;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
 const INTERVAL: Duration = Duration::from_millis(900);
-/// The interval between rounds while this node's estimate or a peer's is not settled.
+/// The interval between rounds of clock probes while this node or a peer does not have a settled
+/// estimate of cluster time.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
-/// A round waits this long for answers. Later ones count in the next round.
+/// How long a round of clock probes waits for answers. Answers that arrive later are used in the
+/// next round.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The probes per round. The first also wakes the peer's runtime, so the second measures a shorter
-/// round trip.
+/// The number of clock probes sent to each peer per round. The first probe also wakes the peer's
+/// runtime, so the second measures a shorter round trip.
 const PROBES: usize = 2;
 /// A node exits if its peers' clocks have contradicted its `--max-clock-offset` for this long.
 const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
-/// A stored watermark is never this far ahead of cluster time.
+/// An upper bound on how far a stored watermark can be ahead of cluster time.
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
-/// Status reports a wall clock that is further than this from cluster time.
+/// The node's status shows a warning if a wall clock differs from cluster time by more than this.
 const WARNING_NANOS: i64 = SECOND / 10;
 
 /// Keeps this node's clock in agreement with the others'.
@@ -52,14 +54,14 @@ pub struct ClockSync {
     journals: OnceLock<Arc<journal::Node>>,
     declared_error: Option<Duration>,
     is_loopback: bool,
-    /// `None` while the node is alone.
+    /// The estimator of cluster time. `None` while the cluster has only this node.
     estimator: Mutex<Option<Estimator>>,
     wake: Notify,
 }
 
 /// How a node's clock compares with this one's.
 pub struct ClockStatus {
-    /// How far its wall clock is ahead of this machine's.
+    /// How far the other node's wall clock is ahead of this machine's, in milliseconds.
     pub offset_ms: f64,
     pub warning: Option<String>,
 }
@@ -69,8 +71,8 @@ fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
 }
 
-/// The offset of `time` from the hardware counter. Preemption between the two readings only lowers
-/// it, so the largest of three is used.
+/// The offset of the clock `time` from the hardware time counter. If the thread is preempted
+/// between reading the two, the result is too low, so the largest of three measurements is used.
 fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
     let read = || time().0.cast_signed() - counter_nanos();
     read().max(read()).max(read())
@@ -83,8 +85,8 @@ fn local() -> Local {
 }
 
 impl ClockSync {
-    /// `declared_error` is the value of `--max-clock-offset`, `advertised` is this node's
-    /// HOST:PORT, and `watermark` is the watermark of its storage.
+    /// Creates the clock synchronizer. `declared_error` is the value of `--max-clock-offset`,
+    /// `advertised` is this node's HOST:PORT, and `watermark` is the watermark of its storage.
     pub fn new(
         membership: Arc<Membership>,
         network: Network,
@@ -149,7 +151,8 @@ impl ClockSync {
             .collect()
     }
 
-    /// Runs `act` on the estimator, which is created when a lone node first meets another.
+    /// Runs `act` on the estimator of cluster time. A single-node cluster has none, so it is
+    /// created here when the node first meets a peer.
     fn with_estimator<T>(&self, act: impl FnOnce(&mut Estimator) -> T) -> T {
         let mut estimator = self.estimator.lock();
         act(estimator.get_or_insert_with(|| {
@@ -162,12 +165,14 @@ impl ClockSync {
     }
 
     fn update(&self) {
-        // Containers may forbid the system call.
+        // Ignore an error, because containers may forbid the system call that reads the kernel's
+        // clock error.
         let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
         let voters = self.voters();
         self.with_estimator(|estimator| {
-            // Peers rely on the `latest` that this node has reported. Reading the clock records it,
-            // so that the new calibration cannot lower it.
+            // Read the clock before recalibrating it. Peers rely on the upper bound (`latest`) that
+            // this node has reported, and a read records that bound, so that the new calibration
+            // cannot lower it.
             self.clock.now();
             self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
         });
@@ -192,13 +197,15 @@ impl ClockSync {
         }
     }
 
-    /// Binaries of cluster version 1 report their wall clock and its bound in their heartbeat.
+    /// Probes the clock of a node that runs a binary of cluster version 1. Such a node reports its
+    /// wall clock and the clock's error bound only in its heartbeat.
     async fn probe_legacy(&self, route: Route) -> Option<(Report, Bounds)> {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // Derive the peer's counter by assuming that its wall clock equals ours, which is exact on
-        // the same machine.
+        // This heartbeat lacks the peer's hardware time counter. Derive the counter by assuming
+        // that the peer's wall clock equals this node's, which is exact if both run on the same
+        // machine.
         let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
         let record = self.membership.get(u32::try_from(route.node).ok()?)?;
         let report = Report {
@@ -281,8 +288,8 @@ impl ClockSync {
         }
     }
 
-    /// At start: makes the clock resume from the journals' highest timestamp if the wall clock was
-    /// set back.
+    /// Called at startup. If the wall clock was set back, advances this node's clock to `floor`,
+    /// the highest timestamp in the journals.
     pub async fn resume_from(&self, floor: Timestamp) {
         if !self.membership.is_multi_node() {
             if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {
@@ -326,7 +333,8 @@ impl ClockSync {
         )
     }
 
-    /// `None` for a node that has not answered recently.
+    /// How the clock of `node` compares with this node's clock. `None` if that node has not
+    /// answered a probe recently.
     pub fn status(&self, node: u32) -> Option<ClockStatus> {
         let (local, estimator) = (local(), self.estimator.lock());
         let Some(estimator) = estimator.as_ref() else {

@@ -46,15 +46,16 @@ pub enum Request {
     Activate(ClusterVersion),
 }
 
-/// A node's answer to every request.
+/// A node's supported, prepared and active cluster versions. It is the answer to every cluster
+/// version request.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
     supported: ClusterVersion,
     prepared: ClusterVersion,
     active: ClusterVersion,
     is_ready: bool,
-    /// How long all nodes must be ready before automatic finalization; `None` if it is held on this
-    /// node.
+    /// How long all nodes must be ready before the new cluster version is finalized automatically.
+    /// `None` if automatic finalization is turned off on this node.
     delay: Option<Duration>,
 }
 
@@ -64,7 +65,7 @@ type Answers = BTreeMap<u32, Result<NodeVersion, String>>;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct VersionStatus {
     pub active: ClusterVersion,
-    /// The newest version of this node's binary.
+    /// The newest cluster version that this node's binary supports.
     pub supported: ClusterVersion,
     /// Why `supported` is not active yet.
     pub pending: Option<String>,
@@ -129,7 +130,8 @@ impl Versions {
         VersionStatus { active, supported, pending }
     }
 
-    /// The version that a binary must support to join.
+    /// The cluster version that this node has been prepared for. A binary must support it to join
+    /// the cluster.
     pub fn prepared(&self) -> ClusterVersion {
         self.stored.lock().prepared_version()
     }
@@ -182,7 +184,8 @@ impl Versions {
         join_all(asked).await.into_iter().chain([own]).collect()
     }
 
-    /// Prevents automatic finalization, across restarts, until an operator finalizes.
+    /// Turns off the automatic finalization of a new cluster version until an operator finalizes
+    /// it. The setting survives restarts.
     pub fn hold(&self) -> Result<String, ChangeError> {
         self.store(|identity| identity.hold_version = true).map_err(ChangeError::Unavailable)?;
         let (prepared, active) = (self.prepared(), self.context.membership.version().get());
@@ -194,7 +197,8 @@ impl Versions {
         Ok(format!("the cluster version is held at {active} until \"quorate cluster finalize\""))
     }
 
-    /// Activates the latest version on all nodes, and ends all holds.
+    /// Activates the latest cluster version on all nodes, and turns automatic finalization back on
+    /// wherever an operator had turned it off.
     pub async fn finalize(&self) -> Result<String, ChangeError> {
         let latest = ClusterVersion::LATEST;
         if !self.context.membership.version().allows(latest) {
@@ -241,7 +245,8 @@ impl Versions {
         self.finalize().await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Finalizes automatically. Returns once the latest version is active.
+    /// Finalizes the upgrade to the latest cluster version automatically. Returns once that version
+    /// is active.
     pub async fn run(self: Arc<Self>) {
         let (active, latest) = (self.context.membership.version(), ClusterVersion::LATEST);
         if active.allows(latest) {

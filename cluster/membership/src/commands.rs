@@ -39,7 +39,7 @@ pub enum Command {
     Recover {
         lost: Vec<u32>,
     },
-    /// `None` leaves a setting unchanged.
+    /// Changes the cluster settings. A field that is `None` leaves its setting unchanged.
     Set {
         journal_replicas: Option<u32>,
         leader_regions: Option<Vec<String>>,
@@ -203,7 +203,8 @@ mod tests {
         MembershipSnapshot { nodes, settings: ClusterSettings::default() }
     }
 
-    /// The node states that a command writes.
+    /// Runs `decide` with the node `dead` unreachable, and returns the node states that the command
+    /// would write.
     fn after(
         snapshot: &MembershipSnapshot,
         command: &Command,
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn set_validates_settings_and_keeps_omitted_ones() {
+    fn cluster_set_command_validates_settings_and_keeps_omitted_ones() {
         let set = |replicas, regions: Option<&str>| Command::Set {
             journal_replicas: replicas,
             leader_regions: regions.map(|region| vec![region.to_owned()]),

@@ -30,8 +30,8 @@ use crate::member::Context;
 /// The time limit for resolving an in-doubt commit.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
-/// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's
-/// floor.
+/// The maximum time for which a "too old" refusal is delayed until storage has reached the new
+/// leader's floor, so that the client's retry gets a snapshot that the leader accepts.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// A commit is reported as unknown after this long without a quorum. A commit that was never sent
 /// to an adjudicator is refused sooner.
@@ -95,7 +95,8 @@ impl CommitService {
                 resolved.unwrap_or(Outcome::Unknown { reason })
             }
             (Outcome::Refused(Refusal::TooOld { floor }), _) => {
-                // After a timeout, the client's retry is rejected again.
+                // If storage does not reach `floor` in time, report the refusal anyway. The
+                // client's retry is then refused again.
                 let _ = tokio::time::timeout(FLOOR_TIMEOUT, storage.wait_for(floor)).await;
                 Outcome::Refused(Refusal::TooOld { floor })
             }

@@ -25,9 +25,11 @@ use serde::{Deserialize, Serialize};
 pub enum DiskHealth {
     #[default]
     Healthy,
-    /// Less than twice the reserve is free. Only a warning.
+    /// The free space is less than twice the reserve below which commits are refused. This is only
+    /// a warning.
     LowSpace,
-    /// Less than the reserve is free, or the WAL cannot allocate a segment.
+    /// The free space is below the reserve that commits require, or the WAL cannot allocate a
+    /// segment.
     Full,
     /// A write or an fsync of the WAL or of storage does not return.
     Stalled,
@@ -36,7 +38,7 @@ pub enum DiskHealth {
 }
 
 impl DiskHealth {
-    /// Whether the node should not lead.
+    /// Whether the disk is in so bad a state that the node should not be a Raft leader.
     pub fn is_sick(self) -> bool {
         match self {
             DiskHealth::Healthy | DiskHealth::LowSpace => false,
@@ -60,7 +62,7 @@ impl DiskHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FreeSpace {
     Enough,
-    /// Less than twice the reserve.
+    /// The free space is less than twice the reserve below which commits are refused.
     Low,
     BelowReserve,
 }

@@ -15,7 +15,7 @@ pub enum NodeError {
     DiskFull(String),
     #[error("{0}")]
     Corrupt(String),
-    /// Other nodes disprove the declared clock bound.
+    /// The clocks of other nodes contradict the bound that was declared with `--max-clock-offset`.
     #[error("{0}")]
     Clock(String),
     /// The process must restart to continue a [resync](crate::resync).
@@ -42,7 +42,8 @@ pub enum ChangeError {
 pub struct FailureSignal(watch::Sender<Option<NodeError>>);
 
 impl FailureSignal {
-    /// Only the first error is kept: later ones usually follow from it.
+    /// Stops the node with `error`. Only the first error is kept, because later ones usually follow
+    /// from it.
     pub fn raise(&self, error: NodeError) {
         self.0.send_modify(|first| {
             first.get_or_insert(error);

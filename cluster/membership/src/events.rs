@@ -12,9 +12,9 @@ use crate::{NodeRecord, NodeState};
 /// The cluster as the leader of the first journal sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observation {
-    /// The observer's term in the first journal.
+    /// The Raft term of journal 0 on the node that made this observation.
     pub term: u64,
-    /// Includes decommissioned nodes.
+    /// All nodes, including decommissioned ones.
     pub nodes: Vec<NodeObservation>,
     /// The journals that have a leader.
     pub journals: BTreeMap<u32, JournalState>,
@@ -22,8 +22,8 @@ pub struct Observation {
     pub role: (ClusterRole, u64),
 }
 
-/// One node as the observer sees it. A field that is `None` is unknown, and keeps its recorded
-/// value.
+/// The state of one node, as seen by the node that records cluster events. A field that is `None`
+/// is unknown, so its previously recorded value is kept.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeObservation {
     pub record: NodeRecord,
@@ -51,7 +51,7 @@ struct RecordedNode {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
-    /// The term and the time of the last observation that changed anything.
+    /// The Raft term and the time of the last observation that changed this state.
     observed: (u64, i64),
     nodes: BTreeMap<u32, RecordedNode>,
     /// One above the highest node id seen. Ids are never reused, so if a decommissioned node has a
@@ -69,8 +69,8 @@ pub struct Change {
 }
 
 impl State {
-    /// Resets the journals' state if the recorded term is above the first journal's current one,
-    /// which means that a recovery has replaced the journals.
+    /// Forgets the recorded state of the journals if the recorded Raft term is above `term`, the
+    /// current term of journal 0. A term goes back only if a recovery has replaced the journals.
     pub fn adopt_new_journals(&mut self, term: u64) {
         if self.observed.0 > term {
             self.observed = (0, 0);
@@ -78,8 +78,9 @@ impl State {
         }
     }
 
-    /// Applies an observation and returns its events. Ignores it if a later one has been recorded,
-    /// by a new leader or by a commit whose outcome was unknown.
+    /// Applies an observation of the cluster, and returns the events that it implies. The
+    /// observation is ignored if the recorded one is at least as recent, which can happen after a
+    /// leader change or after a commit whose outcome was unknown.
     pub fn advance(&mut self, time: i64, observation: &Observation) -> Vec<Change> {
         let mut changes = Vec::new();
         if (observation.term, time) <= self.observed {
@@ -88,7 +89,8 @@ impl State {
         for node in &observation.nodes {
             self.advance_node(node, &mut changes);
         }
-        // Skipped for a single-node cluster, which would record an election at every start.
+        // Record no leader changes in a single-node cluster, because it would record an election at
+        // every start.
         if observation.nodes.len() > 1 {
             for (journal, seen) in &observation.journals {
                 self.advance_journal(*journal, seen, &observation.nodes, &mut changes);
@@ -203,7 +205,7 @@ impl State {
 
     fn advance_role(&mut self, (role, epoch): (ClusterRole, u64), changes: &mut Vec<Change>) {
         let (known_role, known_epoch) = std::mem::replace(&mut self.role, (role, epoch));
-        // A primary's first epoch is not an event.
+        // Record a change of the role or the epoch, except when the cluster gets its first epoch.
         if role != known_role || epoch != known_epoch && known_epoch > 0 && epoch > 1 {
             let description = format!("this cluster is now {} in epoch {epoch}", role.name());
             changes.push(Change { kind: "replication", node: None, description });
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_and_repair_are_recorded_once() {
+    fn node_failure_and_repair_are_each_recorded_as_one_event() {
         let (mut state, mut seen) = (State::default(), cluster(4));
         assert_eq!(kinds(&mut state, &seen), ["join", "join", "join", "join", "election"]);
         seen.term = 2;
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn outdated_observations_are_ignored() {
+    fn outdated_cluster_observations_produce_no_events() {
         let (mut state, old) = (State::default(), cluster(3));
         let mut new = Observation { term: 2, ..cluster(3) };
         new.nodes[2].record.state = NodeState::Drained;

@@ -25,9 +25,10 @@ pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
 }
 
 impl FaultTolerance {
-    /// Availability needs a majority of each journal's voters. Durability needs half of them, since
-    /// any half includes a voter with every committed entry. Journals are trimmed, so both also
-    /// need a replica of every row.
+    /// Computes how many of the `running` nodes may fail. Availability needs a majority of each
+    /// journal's voters. Durability needs half of the voters, since any half includes one with
+    /// every committed entry. Journals are trimmed, so availability and durability also each need a
+    /// replica of every row.
     pub fn of(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> FaultTolerance {
         let spare_copies = minimum_replicas(running).saturating_sub(1);
         let spare = |needed: fn(usize) -> usize| {
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_nodes_and_few_replicas_lower_tolerance() {
+    fn failed_nodes_and_few_replicas_lower_fault_tolerance() {
         let spare = |running: &[NodeRecord]| {
             let found = FaultTolerance::of(running, &[&[1, 2, 3, 4, 5, 6]]);
             (

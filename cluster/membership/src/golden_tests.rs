@@ -27,8 +27,9 @@ fn bytes<T: Serialize + DeserializeOwned>(
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Fields and variants that were renamed after their lines were written: kind, name in the file and
-/// current name. Names are not part of the encoding.
+/// Fields and variants that were renamed after the golden file was written. Each entry holds the
+/// kind of message, the name in the file and the current name. Names are not part of the binary
+/// encoding.
 const RENAMED: &[(&str, &str, &str)] = &[
     ("shard", "additions", "row_deltas"),
     ("shard", "leader", "deciding_shard"),

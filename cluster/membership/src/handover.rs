@@ -16,10 +16,11 @@ use transport::{Caller, Class, Route, Service};
 
 use crate::{Membership, wire};
 
-/// How long the commits in flight may take to finish.
+/// How long a shard's commits in flight may take to finish before a planned leader transfer.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(750);
-/// The drain timeout for a while after one has expired, so that a stalled disk does not delay each
-/// of the node's shards in turn.
+/// The time allowed for a shard to finish its commits before a leader transfer, if that wait has
+/// timed out within the last `SHORT_DRAIN_PERIOD`. It is short, so that a stalled disk does not
+/// delay each of the node's shards in turn.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 const SHORT_DRAIN_PERIOD: Duration = Duration::from_secs(3);
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);

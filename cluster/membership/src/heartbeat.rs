@@ -37,9 +37,10 @@ use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
 use crate::{Membership, NodeRecord, NodeState, wire};
 
-/// The interval between rounds, and the request timeout.
+/// The interval between heartbeat rounds, and the timeout of a heartbeat request.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A silent node's snapshot stays pinned for this many milliseconds.
+/// How long, in milliseconds, the oldest snapshot of a node that has stopped answering heartbeats
+/// is still protected from garbage collection.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
 
 /// A node's response to a heartbeat request.
@@ -51,7 +52,7 @@ pub struct Heartbeat {
     pub oldest_snapshot: Option<Timestamp>,
 }
 
-/// The trailing fields of a heartbeat.
+/// The fields that newer releases append to a heartbeat response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub disk: DiskReport,
@@ -59,8 +60,8 @@ pub(crate) struct Progress {
     pub caller_state: Option<NodeState>,
 }
 
-/// Undecodable trailing fields are ignored, because the response still proves that the node is
-/// alive.
+/// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
+/// still proves that the node is alive.
 fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
     Some((heartbeat, wire::take_optional(&mut trailing).unwrap_or_default()))
@@ -71,7 +72,8 @@ fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
-    /// The node's disk is stalled, or it lacks a commit that this node had applied a round earlier.
+    /// Whether the responding node's disk is stalled, or that node still lacks a commit that this
+    /// node had applied one heartbeat round earlier.
     pub is_lagging: bool,
     /// `None` if the node runs an older release, which does not send these fields.
     pub(crate) progress: Option<Progress>,
@@ -84,10 +86,11 @@ pub struct Heartbeats {
     clock: Option<Arc<ClockSync>>,
     storage: Arc<Storage>,
     disk: Mutex<DiskReport>,
-    /// False while this node starts or stops.
+    /// Whether this node is fully running. False while it starts or stops.
     is_in_service: AtomicBool,
     rounds: AtomicU64,
-    /// The last commit that this node had applied when the last round began.
+    /// The timestamp of the last commit that this node had applied when the last heartbeat round
+    /// began.
     changed_at: AtomicU64,
     poll_soon: Notify,
     commits: AtomicU64,
@@ -122,12 +125,13 @@ impl Heartbeats {
         })
     }
 
-    /// Counts a commit on tables without a home region.
+    /// Counts a commit on tables without a home region. Heartbeats report the count, so that
+    /// leaders can move to the region with the most commits.
     pub fn count_commit(&self) {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `None` if the node has not answered in the last round.
+    /// The node's response in the last heartbeat round, or `None` if it has not answered.
     pub fn last_response(&self, node: u32) -> Option<HeartbeatResponse> {
         if node == self.membership.node_id() {
             let (heartbeat, progress) = (self.own(), Some(self.progress(node.into())));
@@ -141,7 +145,8 @@ impl Heartbeats {
         self.responses.lock().get(&node).copied()
     }
 
-    /// `None` if the node has not answered in the last round, or runs an older release.
+    /// The disk health that `node` reported in the last heartbeat round. `None` if it has not
+    /// answered, or runs an older release.
     pub fn disk_health(&self, node: u32) -> Option<DiskHealth> {
         Some(self.last_response(node)?.progress?.disk.health)
     }
@@ -162,12 +167,12 @@ impl Heartbeats {
         *self.disk.lock() = disk;
     }
 
-    /// The number of finished rounds.
+    /// The number of finished heartbeat rounds.
     pub(crate) fn rounds(&self) -> u64 {
         self.rounds.load(Ordering::Acquire)
     }
 
-    /// Skips the pause before the next round.
+    /// Starts the next heartbeat round without the usual pause.
     pub(crate) fn poll_soon(&self) {
         self.poll_soon.notify_one();
     }
@@ -217,8 +222,8 @@ impl Heartbeats {
     /// Polls every peer once.
     pub async fn round(&self) {
         let others = self.membership.peers();
-        // Lag is measured against the last commit, because the watermark advances only on nodes
-        // with readers.
+        // Measure the peers' lag against this node's last commit and not against its watermark,
+        // because the watermark of an idle node does not advance.
         let applied = self.changed_at.swap(self.storage.changed_at().0, Ordering::Relaxed);
         let responses =
             join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
@@ -238,8 +243,9 @@ impl Heartbeats {
             .record_round(self.membership.nodes().into_iter().filter_map(count));
     }
 
-    /// A node with a sick disk may be unable to apply a drain or undrain of itself. So until it has
-    /// caught up again, it takes its own `NodeState` from the peer with the highest watermark.
+    /// Learns this node's own `NodeState` from heartbeats. A node whose disk is full or stalled may
+    /// be unable to apply the membership change that drains or undrains it. So until the node has
+    /// caught up again, it takes its state from the peer with the highest watermark.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
         let reports = responses.values().filter_map(|response| response.progress);
@@ -260,13 +266,14 @@ impl Heartbeats {
         pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());
     }
 
-    /// Runs for ever. Sleeps while the node is alone.
+    /// Sends heartbeats until the process ends. Sleeps while the cluster has only this node.
     pub async fn run(self: Arc<Self>) {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
             self.round().await;
-            // The pause normally ends by timing out.
+            // Pause until the next round is due, or until an early round is requested. A timeout is
+            // the normal case.
             let _ = tokio::time::timeout(INTERVAL, self.poll_soon.notified()).await;
         }
     }

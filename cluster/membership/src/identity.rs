@@ -28,12 +28,13 @@ pub struct Identity {
     pub node_id: u32,
     /// The number of adjudicator shards and journals, without those of home regions.
     pub adjudicators: u32,
-    /// Each home region has one more shard.
+    /// The names of the home regions. Each has one shard of its own, in addition to `adjudicators`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub home_regions: Vec<String>,
     /// Whether the cluster uses TLS and passwords.
     pub secure: bool,
-    /// `None` on the node that initialized the cluster.
+    /// How far this node has got in joining its cluster. `None` on the node that initialized the
+    /// cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joined: Option<JoinProgress>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -46,7 +47,7 @@ pub struct Identity {
     /// The active cluster version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster_version: ClusterVersion,
-    /// An operator has turned automatic finalization off.
+    /// Whether an operator has turned off the automatic finalization of a new cluster version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hold_version: bool,
     /// On the first node of a cluster that was created as a standby: the id of its global database.
@@ -76,19 +77,20 @@ pub enum JoinProgress {
 /// The settings that are fixed when a cluster is initialized.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterConfig {
-    /// Defaults to 4.
+    /// The number of adjudicator shards. Defaults to 4.
     pub adjudicators: Option<u32>,
     pub home_regions: Vec<String>,
     pub secure: bool,
 }
 
 impl Identity {
-    /// The first node of a new cluster.
+    /// The identity of the first node of a new cluster.
     pub fn new_cluster(config: &ClusterConfig) -> Identity {
         Identity::at_version(config, ClusterVersion::LATEST)
     }
 
-    /// A new directory for a cluster that runs at `version`.
+    /// The identity of the first node of a new cluster that starts at the cluster version
+    /// `version`.
     pub fn at_version(config: &ClusterConfig, version: ClusterVersion) -> Identity {
         let mut identity = Identity {
             product: "quorate".to_owned(),

@@ -52,8 +52,9 @@ pub struct Admission {
     sources: Vec<u64>,
 }
 
-/// Tries the addresses in turn until one admits this node. Returns `None` if `is_cancelled` is true
-/// after a round. `sockets` replaces TCP.
+/// Asks the members at `addresses` in turn until one admits this node. Returns `None` if
+/// `is_cancelled` is true after all have been tried. If `sockets` is given, it is used instead of
+/// TCP.
 pub async fn request_admission(
     addresses: &[String],
     request: &JoinRequest,
@@ -168,8 +169,8 @@ fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec
     sources.into_iter().map(|one| u64::from(one.node)).collect()
 }
 
-/// Resolves if a `--join` address of an existing member belongs to a different cluster, which means
-/// that directories or addresses were mixed up.
+/// Completes only if one of this member's `--join` addresses belongs to a different cluster, which
+/// means that directories or addresses were mixed up.
 pub async fn detect_foreign_cluster(
     config: &TransportConfig,
     addresses: &[String],

@@ -48,25 +48,26 @@ use crate::{
     ChangeError, FailureSignal, Identity, Locality, Membership, NodeError, NodeState, Platform,
 };
 
-/// How long a lone node may take to replay its journals.
+/// How long the node of a single-node cluster may take to replay its journals at startup.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const LEADER_POLL: Duration = Duration::from_millis(2);
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for the commit of its own removal.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a new node waits for the votes of the node that it replaces.
+/// How long a new node waits for the node that it replaces to be removed as a Raft voter.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLACE_POLL: Duration = Duration::from_millis(20);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a failed node waits for the crossbar, which may be stuck on the failed disk.
+/// How long a failed node waits for its crossbar thread to stop. The thread may be stuck on the
+/// failed disk.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The source of cluster time.
 pub enum ClockSource {
-    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the
-    /// operator's error bound.
+    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the bound
+    /// on the wall clock's error that the operator has declared, if any.
     System { max_offset: Option<Duration> },
-    /// A clock whose bounds are trusted as they are.
+    /// A clock supplied by the caller. Its bounds are trusted, and not checked against other nodes.
     External(Arc<dyn Clock>),
 }
 
@@ -80,7 +81,7 @@ pub struct MemberConfig {
     /// The address at which peers reach this node.
     pub node_addr: String,
     pub clock: ClockSource,
-    /// The storage shard is taken from `identity`.
+    /// The options for storage. Their storage shard is ignored; the one in `identity` is used.
     pub storage: StorageOptions,
     /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
@@ -195,8 +196,8 @@ impl Member {
         &self.quorum
     }
 
-    /// This node's disk health. A single node samples only here, so it detects a stall by comparing
-    /// two calls.
+    /// This node's disk health. In a single-node cluster the disk is sampled only by this call, so
+    /// a stall is detected only by comparing the samples of two calls.
     pub fn disk_health(&self) -> DiskHealth {
         self.disk.health()
     }
@@ -209,7 +210,8 @@ impl Member {
         self.context.shards
     }
 
-    /// `None` for a node that has not answered a clock probe recently.
+    /// How the clock of `node` compares with this node's clock. `None` if that node has not
+    /// answered a clock probe recently.
     pub fn clock_status(&self, node: u32) -> Option<ClockStatus> {
         self.clock_sync.as_ref()?.status(node)
     }
@@ -234,7 +236,8 @@ impl Member {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }
-            // A restored cluster's rows may be newer than its journals' floor.
+            // Also wait for the timestamp at which storage was loaded, because a restored cluster's
+            // rows may be newer than the floor of its shards.
             let floor = self.adjudicators.floor().await.max(self.storage().loaded_at());
             if let Some(sync) = &self.clock_sync {
                 sync.resume_from(floor).await;
@@ -261,7 +264,7 @@ impl Member {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
             self.is_ephemeral && self.membership().version().allows(protocol::ClusterVersion::V3);
-        // The stored locality is kept unless a new one is given.
+        // If this start gives no `--locality`, keep the one in the node's membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
         {
@@ -278,8 +281,8 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
-        // An operator who replaces disks one by one proceeds once this node is ready, so the old
-        // node's vote must have moved by then.
+        // Wait until the replaced node is no longer a Raft voter. An operator who replaces disks
+        // one by one proceeds to the next as soon as this node is ready.
         let begun = tokio::time::Instant::now();
         for node in replaced {
             tracing::warn!(node, "decommissioning the node that had this address before");
@@ -362,7 +365,8 @@ impl Member {
         self.network.close();
         self.crossbar.stop();
         let platform = self.context.platform.clone();
-        // A worker's panic was logged when it happened.
+        // The result is ignored: it is an error only after a panic, which was logged when it
+        // happened.
         let _ =
             blocking(&*self.context.platform, move || platform.stop_workers(Duration::MAX)).await;
     }

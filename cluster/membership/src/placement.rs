@@ -29,9 +29,10 @@ use journal::{GroupStatus, Member};
 use self::failure_detector::Liveness;
 use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
 
-/// A learner that is more entries behind is not promoted.
+/// A learner that lags by more than this many entries is not promoted to voter.
 const MAX_LAG_TO_VOTE: u64 = 1_000;
-/// A voter that is more entries behind is not made leader: commits would stall while it catches up.
+/// A voter that lags by more than this many entries is not made leader, because commits would stall
+/// while it catches up.
 pub const MAX_LAG_TO_LEAD: u64 = 100;
 
 /// The inputs of a placement decision. Node `own` is the journal's leader.
@@ -43,7 +44,8 @@ pub struct Placement<'a> {
     pub settings: &'a ClusterSettings,
     /// The journal's home region, or else the region that most commits come from.
     pub home: Option<&'a str>,
-    /// False for a node that is silent, starting or stopping, or whose disk has been sick lately.
+    /// Whether a node may be made leader. False if it is unresponsive, starting or stopping, or if
+    /// its disk has recently been full, stalled or slow.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
     pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),
@@ -125,7 +127,7 @@ impl Placement<'_> {
                 let here = &record.locality;
                 let in_region = chosen.iter().filter(|one| one.locality.region == here.region);
                 let in_zone = chosen.iter().filter(|one| one.locality == *here);
-                // A sole voter must be able to lead.
+                // If the journal has only one voter, prefer a node that is allowed to lead.
                 let cannot_lead =
                     voter_count == 1 && self.leader_rank(u64::from(record.node)).is_none();
                 (
@@ -154,7 +156,8 @@ impl Placement<'_> {
         self.home.is_some_and(|home| home == record.locality.region)
     }
 
-    /// Lower is better; `None` if the node should not lead.
+    /// Ranks `node` as a leader of this journal. Lower is better; `None` if the node should not
+    /// lead.
     fn leader_rank(&self, node: u64) -> Option<usize> {
         let record = self.nodes.iter().find(|record| u64::from(record.node) == node)?;
         let regions = &self.settings.leader_regions;

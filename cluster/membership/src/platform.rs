@@ -22,7 +22,8 @@ pub enum Folder {
     CompleteSnapshot,
 }
 
-/// Implemented by the binary and by the simulator. Methods may block.
+/// A node's access to its data directory and to threads. The `quorate` binary and the simulator
+/// each implement it. Methods may block.
 pub trait Platform: Send + Sync {
     /// Changes the stored identity atomically and durably, and returns the result.
     fn update_identity(&self, change: &dyn Fn(&mut Identity)) -> Result<Identity, NodeError>;
@@ -30,7 +31,7 @@ pub trait Platform: Send + Sync {
     /// The last value given to [`Platform::store_address_cache`].
     fn load_address_cache(&self) -> Option<Vec<u8>>;
 
-    /// Atomic and durable.
+    /// Stores the cached list of nodes, atomically and durably.
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError>;
 
     /// The file system and path of [`Folder::Journal`].
@@ -41,16 +42,16 @@ pub trait Platform: Send + Sync {
 
     fn exists(&self, folder: Folder) -> bool;
 
-    /// Succeeds if the folder does not exist.
+    /// Removes a folder. Succeeds if the folder does not exist.
     fn remove(&self, folder: Folder) -> Result<(), NodeError>;
 
-    /// Atomic and durable. `to` must not exist.
+    /// Renames a folder atomically and durably. `to` must not exist.
     fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError>;
 
     /// Whether the disk has room for a transaction of this size. Called for every commit.
     fn has_space(&self, bytes: u64, now_ms: u64) -> bool;
 
-    /// Called several times a second.
+    /// Whether the data directory's disk has enough free space. Called several times a second.
     fn free_space(&self) -> FreeSpace;
 
     /// Runs `work` where it may block.

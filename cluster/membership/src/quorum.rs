@@ -14,8 +14,8 @@ use protocol::JournalId;
 use crate::member::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Failed checks in a row before the quorum counts as lost: longer than an election or one missed
-/// heartbeat.
+/// The quorum counts as lost after this many failed checks in a row. That takes longer than an
+/// election or one missed heartbeat.
 const FAILED_CHECKS_MAX: u32 = 10;
 
 pub struct QuorumMonitor {
@@ -33,7 +33,7 @@ impl QuorumMonitor {
         self.failed_checks.load(Ordering::Relaxed) >= FAILED_CHECKS_MAX && !self.check()
     }
 
-    /// Checks until the process ends. Sleeps while the node is alone.
+    /// Checks the quorum until the process ends. Sleeps while the cluster has only this node.
     pub async fn run(self: Arc<Self>) {
         let membership = &self.context.membership;
         // The wait cannot fail, because `membership` owns the channel's sender.

@@ -60,7 +60,7 @@ pub enum Role {
     Witness,
     /// Keeps journals and rows, all or a --share of them; votes and leads; serves no SQL.
     Storage,
-    /// Serves SQL with the rows of the nearest nodes that have them; never votes.
+    /// Serves SQL, but reads rows from the nearest nodes that store them. Never votes.
     Gateway,
     /// Stores all rows and serves SQL; never votes. Needs cluster version 2.
     Reader,
@@ -85,7 +85,7 @@ impl Role {
         matches!(self, Role::Full | Role::Witness | Role::Storage)
     }
 
-    /// Only nodes that store rows are chosen as leaders.
+    /// Whether a node with this role stores user rows. Only such nodes are chosen as leaders.
     pub fn keeps_rows(self) -> bool {
         matches!(self, Role::Full | Role::Storage | Role::Reader)
     }
@@ -133,7 +133,7 @@ impl NodeState {
     }
 }
 
-/// One node.
+/// One node's row in the membership table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     pub node: u32,
@@ -143,18 +143,20 @@ pub struct NodeRecord {
     pub http_addr: String,
     pub locality: Locality,
     pub version: String,
-    /// This and the following fields are appended by [`NodeRecord::encode`].
+    /// Serde skips this field and the following ones; [`NodeRecord::encode`] appends them to the
+    /// serialized record.
     #[serde(skip)]
     pub role: Role,
     #[serde(skip)]
     pub state: NodeState,
     #[serde(skip)]
     pub tags: Vec<String>,
-    /// The storage shard; see [`NodeRecord::rows`].
+    /// The storage shard that was set with `--share`. The rows that the node actually stores also
+    /// depend on its role; see [`NodeRecord::rows`].
     #[serde(skip)]
     pub share: StorageShard,
-    /// Started with `--ephemeral`: the cluster removes it when it dies. Set from cluster version 3
-    /// on.
+    /// Whether the node was started with `--ephemeral`, so that the cluster removes it when it
+    /// dies. Set only from cluster version 3 on.
     #[serde(skip)]
     pub is_ephemeral: bool,
 }
@@ -171,7 +173,7 @@ impl NodeRecord {
         NodeRecord { node, state: NodeState::Gone, ..NodeRecord::default() }
     }
 
-    /// Whether it may keep, or be given, a vote.
+    /// Whether this node may remain or become a Raft voter.
     pub fn may_vote(&self) -> bool {
         self.state.is_established() && self.role.votes()
     }
@@ -199,7 +201,8 @@ impl NodeRecord {
         }
         let fields = (self, more, &self.tags, self.share);
         let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
-        // Omitted when false, so that other rows keep the encoding of cluster version 2.
+        // Append the `is_ephemeral` byte only if it is true, so that the rows of all other nodes
+        // keep the encoding of cluster version 2.
         bytes.extend(self.is_ephemeral.then_some(1_u8));
         bytes
     }
@@ -310,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_round_trip_under_their_own_key() {
+    fn cluster_settings_round_trip_under_their_own_key() {
         let leader_regions = vec!["eu".to_owned()];
         let settings = ClusterSettings { journal_replicas: 6, leader_regions };
         let written = settings.write();

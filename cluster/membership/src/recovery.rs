@@ -25,7 +25,8 @@ use crate::{ChangeError, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `Ask` only validates; `Declare` takes effect.
+/// The two phases of declaring nodes lost. `Ask` only validates the request; `Declare` takes
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Phase {
     Ask,
@@ -73,9 +74,10 @@ pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), 
     Ok(())
 }
 
-/// The nodes whose journals are running, including this one. Heartbeats cannot show this: a node
-/// responds to them before it has read its WAL, and even if the WAL is corrupt. A recovery check
-/// with no lost nodes has no effect, and every release serves it only once its journals run.
+/// Returns the nodes whose journals are running, including this one. To find out, it sends each
+/// peer a recovery check (`Phase::Ask`) with no lost nodes: that request has no effect, and every
+/// release serves it only once its journals run. Heartbeats cannot show this, because a node
+/// answers them before it has read its WAL, and even if the WAL is corrupt.
 pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
     let (membership, request) = (&context.membership, (Phase::Ask, BTreeSet::<u64>::new()));
     let mut peers: Vec<u32> = membership.nodes().iter().map(|one| one.node).collect();
@@ -96,7 +98,8 @@ pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
     running.map(|(node, _)| node).chain([membership.node_id()]).collect()
 }
 
-/// Runs a phase on behalf of the coordinating node.
+/// Serves the RPCs of a quorum recovery: runs the requested `Phase` on this node for the node that
+/// coordinates the recovery.
 pub(crate) struct RecoveryService(pub Arc<Context>);
 
 impl Service for RecoveryService {

@@ -29,16 +29,18 @@ use crate::heartbeat::Heartbeats;
 use crate::platform::blocking;
 use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 
-/// Longer than an election, which a replica may have to wait for.
+/// The timeout of a remote read. It is longer than a Raft election, which the replica may have to
+/// wait for.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A replica that failed is tried last for this long.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// A replica that was too slow is tried last for this long. If it stays slow, heartbeats show that
-/// by then.
+/// A replica that was too slow is tried last for this long. If it is still lagging after that, its
+/// heartbeats show it.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
 /// The ranking of the replicas is used for this long.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// The most keys in a read that counts as short for hedging.
+/// A read of at most this many keys counts as short: if its replica is slow, sending it to a second
+/// replica costs about as much as probing the first.
 const SHORT_READ_KEYS: usize = 16;
 
 /// The preference for a replica as the target of a read. Lower is better.
@@ -48,7 +50,7 @@ struct Rank {
     is_avoided: bool,
     is_out_of_service: bool,
     is_in_other_zone: bool,
-    /// Set only for a replica in another region.
+    /// The round-trip time to the replica. Set only if the replica is in another region.
     round_trip: Option<Duration>,
 }
 
@@ -64,7 +66,7 @@ struct Ranking {
     holders: Arc<[Holder]>,
 }
 
-/// The replicas of other nodes.
+/// Reads rows from the storage replicas on other nodes.
 pub struct RemoteReplicas {
     membership: Arc<Membership>,
     membership_version: watch::Receiver<u64>,
@@ -158,7 +160,8 @@ impl RemoteReplicas {
     }
 }
 
-/// Finds replicas other than `asked` that store all of `shares`. `holders` is sorted best first.
+/// Chooses the replicas to which a read of the storage shards `shares` can be sent, excluding the
+/// nodes in `asked`. `holders` lists the replicas, best first.
 fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
     let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));
@@ -259,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alternative_covers_all_slots_and_prefers_healthy_replicas() {
+    fn hedged_read_picks_replicas_with_all_rows_and_prefers_healthy_ones() {
         let share = |text: &str| text.parse::<StorageShard>().expect("a share");
         let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
             let holder = |(node, text): (u32, &str)| {

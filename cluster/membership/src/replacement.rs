@@ -31,8 +31,8 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The earlier nodes that `new` replaces, because they had its address. `new` has been receiving
-/// the journals at that address, so they cannot still be running there.
+/// Finds the earlier nodes that `new` replaces, because they had its address. `new` has been
+/// receiving the journals at that address, so those nodes cannot still be running there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
@@ -48,12 +48,13 @@ pub(crate) fn predecessors(
     let replaced: Vec<NodeRecord> = snapshot.present().filter(is_replaced).cloned().collect();
     let stays = |one: &&NodeRecord| one.state.is_established() && !replaced.contains(one);
     let staying: Vec<NodeRecord> = snapshot.present().filter(stays).chain([new]).cloned().collect();
-    // Only an operator may remove the last replica of any rows.
+    // Replace no node automatically if that would remove the last replica of some rows. Only an
+    // operator may do that.
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
-/// Drains `node` if the others can do without its log and rows. `voters` has a set for each
-/// journal.
+/// Decides whether `node` may discard its log and rows. If the other nodes can do without them,
+/// returns the writes that drain the node. `voters` holds each journal's set of voters.
 fn release(
     snapshot: &MembershipSnapshot,
     node: u32,
@@ -126,13 +127,14 @@ pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String>
     answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
 }
 
-/// Tells the node at `address` that a member of another cluster had that address. It is sent in
+/// A message which tells the node at `address` that this address belongs to a member of the
+/// sender's cluster, so that the node may have created its own cluster by mistake. It is sent in
 /// place of a join request, as JSON, which older binaries refuse.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
     pub address: String,
     pub cluster_id: Uuid,
-    /// The addresses of that cluster's other nodes.
+    /// The addresses of the other nodes of the cluster that sends this claim.
     pub members: Vec<String>,
     pub is_standby: bool,
 }
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn new_node_replaces_only_a_silent_redundant_predecessor() {
+    fn new_node_replaces_the_old_one_at_its_address_only_if_unresponsive_and_redundant() {
         let replaced = |snapshot: &MembershipSnapshot, new: NodeRecord, answers: bool| {
             let found = predecessors(snapshot, &new, |_| answers);
             found.iter().map(|one| one.node).collect::<Vec<_>>()
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn release_needs_quorum_and_another_replica() {
+    fn node_may_discard_its_data_only_if_the_others_have_a_quorum_and_a_replica() {
         let may = |snapshot: &MembershipSnapshot, voters: &[u64], silent: u32| {
             let voters = [voters.iter().copied().collect()];
             release(snapshot, 1, &voters, |node| node != silent).is_ok()

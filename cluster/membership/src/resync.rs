@@ -24,7 +24,7 @@ use crate::platform::{Folder, open_storage};
 use crate::snapshot::{FetchError, Fetcher};
 use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
 
-/// The pause after all sources have failed.
+/// The pause before the next attempt, after copying storage has failed from every source node.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A node whose storage must be replaced before it can run.
@@ -33,12 +33,13 @@ pub struct Resync {
     pub(crate) membership: Arc<Membership>,
     pub(crate) network: Network,
     pub(crate) platform: Arc<dyn Platform>,
-    /// The positions that a snapshot must have reached.
+    /// The position in each journal that the copied storage snapshot must have reached.
     pub(crate) required: BTreeMap<JournalId, Position>,
 }
 
 impl Resync {
-    /// Retries until a snapshot is stored. Returns [`NodeError::Restart`] on success.
+    /// Copies a storage snapshot from another node, retrying until the copy is stored. Returns
+    /// [`NodeError::Restart`] on success.
     pub async fn run(self) -> NodeError {
         let mut removed = self.network.decommissioned();
         tokio::select! {
@@ -82,13 +83,13 @@ impl Resync {
         }
     }
 
-    /// Nodes that store this node's rows, those in its region first.
+    /// The nodes from which this node can copy its rows, with those in its own region first.
     fn sources(&self) -> Vec<u64> {
         let Identity { node_id, role, share, .. } = self.identity;
         let region = self.membership.get(node_id).unwrap_or_default().locality.region;
         let mut nodes = self.membership.nodes();
-        // Include joining nodes, because the local membership table is stale and they may be
-        // members by now. A node that is still joining rejects the request.
+        // Treat joining nodes as possible snapshot sources too: the local membership table is
+        // stale, so they may be members by now. A node that is still joining rejects the request.
         let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
         nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
         nodes.sort_by_key(|one| one.locality.region != region);

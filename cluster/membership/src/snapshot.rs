@@ -47,8 +47,8 @@ pub enum FetchError {
     Local(String),
 }
 
-/// Fills one folder with a snapshot. Existing contents are deleted, unless they are a prefix of
-/// that snapshot.
+/// Downloads another node's storage snapshot into one folder. The folder's contents are deleted
+/// first, unless they are the beginning of that same snapshot.
 pub struct Fetcher<'a> {
     pub network: &'a Network,
     pub platform: &'a Arc<dyn Platform>,
@@ -57,7 +57,8 @@ pub struct Fetcher<'a> {
 }
 
 impl Fetcher<'_> {
-    /// Moves the source of an unfinished snapshot to the front.
+    /// If a snapshot download was interrupted, moves the node that it came from to the front of
+    /// `sources`, so that the download can resume.
     pub async fn prefer_unfinished(&self, sources: &mut [u64]) {
         if let Some(position) = self.position().await {
             sources.sort_by_key(|source| *source != position.label.0);
@@ -85,7 +86,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// The position of an unfinished snapshot. An unreadable folder has none, so it is replaced.
+    /// How far an interrupted snapshot download has got. Returns `None` if there is none or its
+    /// folder is unreadable; the download then starts over.
     async fn position(&self) -> Option<Position> {
         let engine = self.platform.exists(self.folder).then(|| self.open())?.await.ok()?;
         self.on_disk(move || Position::of(engine.as_ref())).await.ok()?
@@ -104,7 +106,8 @@ impl Fetcher<'_> {
         result.map_err(|error| FetchError::Local(error.to_string()))
     }
 
-    /// The stream of chunks, and whether it continues at `position`.
+    /// Requests a storage snapshot from `node`. Returns the stream of chunks, and whether the
+    /// stream resumes at `position` instead of starting over.
     async fn request(
         &self,
         node: u64,

@@ -62,7 +62,8 @@ pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     join_all(asked).await.into_iter().flatten().flatten().collect()
 }
 
-/// Fails if the local log or storage is behind what was acknowledged.
+/// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers,
+/// which means that the data directory is an old copy or has lost writes.
 pub fn check(
     own: u32,
     acknowledged: &[Acknowledged],

@@ -35,7 +35,7 @@ struct DurablePositions {
 pub(crate) struct Trimmer {
     context: Arc<Context>,
     network: Network,
-    /// `--max-journal-retention`.
+    /// The size limit of a journal, from `--max-journal-retention`.
     retention_bytes: Option<u64>,
     durable: Mutex<HashMap<u64, Positions>>,
 
@@ -121,7 +121,8 @@ impl MaintenanceEvents for StorageEvents {
             for node in others {
                 let route = Route { node, class: Class::Control, service: ServiceId::Trim };
                 if let Err(error) = trimmer.network.notify(route, body.clone()) {
-                    // The next flush reports again.
+                    // A failure is harmless, because the positions are reported again after the
+                    // next flush of storage.
                     tracing::debug!(node, %error, "could not report durable positions");
                 }
             }

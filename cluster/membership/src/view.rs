@@ -38,7 +38,8 @@ struct CachedNode {
     state: NodeState,
 }
 
-/// A missing or damaged cache counts as empty: the table is authoritative.
+/// Loads the locally cached copy of the membership table. A missing or damaged cache counts as
+/// empty, because the table itself is authoritative.
 pub fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
     let Some(text) = platform.load_address_cache() else { return Vec::new() };
     match serde_json::from_slice::<Vec<CachedNode>>(&text) {
@@ -56,13 +57,14 @@ pub fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
 /// The membership table at one timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipSnapshot {
-    /// Ordered by id, including removed nodes.
+    /// All nodes, including removed ones, ordered by id.
     pub nodes: Vec<NodeRecord>,
     pub settings: ClusterSettings,
 }
 
 impl MembershipSnapshot {
-    /// Returns `false` if the row cannot be decoded.
+    /// Decodes a row of the membership table into this snapshot. Returns `false` if the row cannot
+    /// be decoded.
     fn insert_row(&mut self, key: &[u8], value: &[u8]) -> bool {
         if ClusterSettings::is_key(key) {
             return ClusterSettings::decode(value).map(|new| self.settings = new).is_some();
@@ -111,7 +113,8 @@ pub struct Membership {
     /// says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
-    /// This node's state according to its peers, while its disk keeps it from applying the change.
+    /// This node's state as its peers report it in heartbeats. Set while a full or stalled disk
+    /// keeps this node from applying the membership change itself.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,
@@ -150,8 +153,8 @@ impl Membership {
         Arc::new(membership)
     }
 
-    /// Runs before subscribers are notified, so a node's address is durable before it becomes a
-    /// voter.
+    /// Writes the node list to the address cache on disk. This runs before subscribers are notified
+    /// of a change, so a node's address is durable before that node becomes a voter.
     fn store_cache(&self) {
         let cached = |record: NodeRecord| {
             let (role, state) = (record.role, record.state);
@@ -204,7 +207,7 @@ impl Membership {
         self.settings.read().clone()
     }
 
-    /// The current nodes.
+    /// The cluster's nodes, without the decommissioned ones.
     pub fn nodes(&self) -> Vec<NodeRecord> {
         let nodes = self.nodes.read();
         nodes.values().filter(|record| record.state != NodeState::Gone).cloned().collect()
@@ -219,7 +222,8 @@ impl Membership {
         self.nodes.read().get(&node).cloned()
     }
 
-    /// A node without a row counts as a member.
+    /// This node's lifecycle state. A node that has no row in the membership table counts as a
+    /// member.
     pub fn own_state(&self) -> NodeState {
         match self.get(self.node_id).map_or(NodeState::Member, |record| record.state) {
             stored @ (NodeState::Member | NodeState::Drained) => {
@@ -245,7 +249,8 @@ impl Membership {
         }
     }
 
-    /// `None` if the node is connected, or no connection was attempted.
+    /// The error of the last attempt to connect to `node`. `None` if the node is connected, or no
+    /// connection was attempted.
     pub fn connection_error(&self, node: u32) -> Option<String> {
         let node = u64::from(node);
         let classes = [Class::Control, Class::Journal];
@@ -298,12 +303,14 @@ impl Membership {
         peers.map(|record| u64::from(record.node)).collect()
     }
 
-    /// The latest claim by another cluster that this node's address belongs to one of its members.
+    /// Watches the latest `Claim`: a message from another cluster which says that this node's
+    /// address belongs to one of that cluster's members.
     pub fn claims(&self) -> watch::Receiver<Option<Claim>> {
         self.claims.subscribe()
     }
 
-    /// A counter that increases with every change.
+    /// Subscribes to changes of the membership. The channel's value is a counter that increases
+    /// with every change.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -311,8 +318,9 @@ impl Membership {
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Sends a starting node's address to its peers. If the address has changed, the node cannot update
-/// its row until they reach it and replicate the journals to it.
+/// Sends this node's address to its peers while the node starts. If the address has changed, the
+/// node cannot update its row in the membership table until the peers can reach it and replicate
+/// the journals to it.
 pub(crate) async fn announce_address(
     membership: Arc<Membership>,
     address: String,

@@ -12,7 +12,7 @@ pub fn encode(message: &impl Serialize) -> Bytes {
     postcard::to_extend(message, vec![VERSION]).expect("plain data").into()
 }
 
-/// The message and its trailing bytes.
+/// Decodes a message from the start of `bytes`, and returns it with the bytes that follow it.
 pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => {

@@ -35,8 +35,9 @@ impl DeliverySink for WitnessSink {
         {
             return Ok(());
         }
-        // Journals are trimmed to the stored positions. If storage has failed permanently, the
-        // retry returns the fatal error.
+        // Store the applied journal positions, because the journals are trimmed only up to them. An
+        // error is reported as retryable; if storage has failed permanently, the retry returns the
+        // fatal error.
         self.storage
             .store_positions()
             .map_err(|error| ApplyError::Retry { reason: error.to_string() })

@@ -180,7 +180,9 @@ impl Changes {
 
     pub fn push(&mut self, key: Bytes, change: Change) -> Result<()> {
         self.size_bytes += change.size_bytes(&key);
-        // A range tombstone does not delete the writes of its own commit.
+        // For a range tombstone, drop the earlier changes in its range here. All changes are
+        // applied as one commit, and a range tombstone does not delete the writes of its own
+        // commit.
         if let Some(prefix) = deleted_range(&key) {
             self.by_key.retain(|key, _| !key.starts_with(prefix));
         }
@@ -203,8 +205,8 @@ impl Changes {
         self.size_bytes
     }
 
-    /// The writes need no conflict checks, because all commits of a standby conflict on the
-    /// checkpoint row.
+    /// Converts the changes to the writes and deltas of a commit request. The writes need no
+    /// conflict checks, because all commits of a standby conflict on the checkpoint row.
     pub fn to_request(&self) -> (Vec<Write>, Vec<RowDelta>) {
         let (mut writes, mut row_deltas) = (Vec::new(), Vec::new());
         for (key, change) in &self.by_key {

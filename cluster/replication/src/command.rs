@@ -26,7 +26,7 @@ pub struct Command {
     #[serde(default)]
     pub dry_run: bool,
     pub timeout_ms: Option<u64>,
-    /// A switchover is refused above this lag.
+    /// A switchover is refused if the standby lags by more than this many milliseconds.
     pub max_lag_ms: Option<u64>,
     /// A failover advances every sequence by this number of values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,8 @@ pub enum Outcome {
     TimedOut,
 }
 
-/// The old primary's commits after `after` are missing on the new primary.
+/// The commits lost in a failover: those of the old primary after the time `after` are missing on
+/// the new primary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LossWindow {
     pub after: WallTime,

@@ -21,7 +21,8 @@ pub type Revision = (TimelineId, u64);
 pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
-    /// The cluster has streamed since the last failover, and so counts for the RPO limit.
+    /// Whether the cluster has streamed commits from the primary since the last failover. Only then
+    /// does its lag count towards the RPO limit.
     pub has_streamed: bool,
 }
 
@@ -94,9 +95,9 @@ impl Directory {
         }))
     }
 
-    /// The directory for a cluster that has become the primary of `timeline`. After a failover it
-    /// clears `has_streamed`, because the other clusters may be lost and must not make the RPO
-    /// limit pause commits.
+    /// Returns the member list and settings (the `Directory`) for a cluster that has become the
+    /// primary of `timeline`. After a failover, `has_streamed` is cleared for all members: the
+    /// other clusters may be lost, and their lag must not pause commits under the RPO limit.
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

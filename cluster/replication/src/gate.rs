@@ -1,9 +1,11 @@
-//! The write fence between SQL and the commit path.
+//! The write fence between SQL and the commit path, which stops client writes to a read-only
+//! cluster.
 //!
-//! A commit of replicated rows must find the `read-only` row absent in its snapshot, and declares
-//! that it depends on the schema of the replication table. The commit that writes that row changes
-//! this schema on every shard. So the adjudicators either order a commit before that change or
-//! reject it, even if the committing node has not seen the change.
+//! A transaction that writes replicated rows may commit only if its snapshot has no `read-only` row
+//! in the replication table. It also declares a dependency on that table's schema. The commit that
+//! writes the `read-only` row counts as a change of that schema on every shard. So the adjudicators
+//! either order a client's commit before the `read-only` row or refuse it, even if the client's
+//! node has not seen that row yet.
 
 use std::sync::Arc;
 
@@ -20,7 +22,8 @@ use crate::batch::is_replicated;
 use crate::error::Result;
 use crate::{outcomes, store};
 
-/// The time in a commit id may be later than the commit's timestamp by the clock's error.
+/// How much later than a commit's timestamp the time in its transaction id may be, because of clock
+/// error.
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
@@ -40,11 +43,11 @@ impl Gate {
         Gate { commits, storage, attempt_ids, read_only_key: store::read_only_key() }
     }
 
-    /// Resolves a commit id from this cluster's own outcomes and from the commits that it applied
-    /// as a standby.
+    /// Finds the status of a transaction, among this cluster's own outcomes and the commits that it
+    /// applied as a standby.
     async fn resolve(&self, id: TransactionId) -> Result<TransactionStatus> {
-        // Read the role first: if the cluster is promoted meanwhile, the status from before the
-        // promotion is not final.
+        // Read the cluster's replication role before the transaction's status. If this standby is
+        // promoted in between, a status from before the promotion is not final.
         let before = store::read(&*self.storage, self.storage.watermark())?;
         let own = self.commits.status(id).await;
         let now = self.storage.watermark();
@@ -53,8 +56,9 @@ impl Gate {
         let is_before_seeding = outcomes::created_at(id)
             .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
         Ok(match own {
-            // Trust a local commit only if it is later than the last seeding. An earlier one may
-            // have been lost in a failover, and its rows overwritten by the seeding.
+            // Trust this cluster's own commit only if it happened after the cluster last copied a
+            // primary's rows (seeding). An earlier commit may have been lost in a failover, and its
+            // rows overwritten by that copy.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
             _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
                 TransactionStatus::Committed { tau_commit: now }

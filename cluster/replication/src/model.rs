@@ -127,7 +127,7 @@ fn random_faults_end_with_one_primary_and_account_for_every_write() {
 }
 
 #[test]
-fn mutants_of_rollbacks_and_removals_are_caught_by_the_simulation() {
+fn switchover_simulation_catches_injected_rollback_and_removal_bugs() {
     for mutation in [Mutation::OnlyPositions, Mutation::ForgetRemoval] {
         simulated::enter(Some(mutation));
         let caught = (0..2_000).find_map(|seed| Some((seed, simulate(seed).err()?)));
@@ -135,7 +135,8 @@ fn mutants_of_rollbacks_and_removals_are_caught_by_the_simulation() {
     }
 }
 
-/// Takes the steps, and then ends all faults.
+/// Replays the given steps in the model, then stops all faults and checks that the clusters
+/// converge.
 fn play(clusters: usize, budget: Budget, steps: &[(usize, Action)]) -> Result<(), String> {
     let mut world = World::new(clusters, budget);
     for step in steps {
@@ -144,7 +145,8 @@ fn play(clusters: usize, budget: Budget, steps: &[(usize, Action)]) -> Result<()
     world.settle().map(drop)
 }
 
-/// The steps must end without a violation, and with one under the mutation.
+/// Asserts that the steps cause no violation in the correct code, and do cause one when `mutation`
+/// is enabled.
 fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[(usize, Action)]) {
     simulated::enter(None);
     assert_eq!(play(clusters, budget, steps), Ok(()));
@@ -201,7 +203,7 @@ fn old_primary_removed_during_switchover_becomes_independent_on_failover() {
 }
 
 #[test]
-fn mutants_are_caught_by_the_model_check_and_the_simulation() {
+fn switchover_model_check_and_simulation_catch_injected_bugs() {
     for mutation in [Mutation::NoMarker, Mutation::NoEpochCheck, Mutation::AnyMarker] {
         simulated::enter(Some(mutation));
         let violation = explore(2, model_budget()).expect_err("the mutant survived");

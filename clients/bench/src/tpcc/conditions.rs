@@ -18,11 +18,12 @@ const RECEIVED: &str = "select o_d_id as d, o_c_id as c, ol_amount as amount \
      from tpcc_orders join tpcc_order_line on ol_d_id = o_d_id and ol_o_id = o_id \
      where o_w_id = {w} and ol_w_id = {w} and ol_delivery_d is not null";
 
-/// Per-order and per-customer sums use UNION ALL and GROUP BY, because a join of grouped subqueries
-/// takes minutes if the planner estimates one row.
+/// The TPC-C consistency conditions: each one's clause number, and a query that returns its
+/// violations. Per-order and per-customer sums use UNION ALL and GROUP BY, because a join of
+/// grouped subqueries takes minutes if the planner estimates one row.
 ///
-/// `{received}` is [`RECEIVED`], `{w}` the warehouse, and `{delivered}` the number of a district's
-/// orders that were loaded as delivered.
+/// In the queries, `{received}` stands for [`RECEIVED`], `{w}` for the warehouse, and `{delivered}`
+/// for the number of a district's orders that were loaded as delivered.
 const CONDITIONS: [(&str, &str); 12] = [
     (
         "3.3.2.1",
@@ -174,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_twelve_conditions_expand_their_placeholders() {
+    fn tpcc_consistency_queries_have_all_placeholders_replaced() {
         let tpcc = Tpcc { warehouses: 3, items: 100, customers: 30 };
         for (number, (clause, condition)) in (1..).zip(CONDITIONS) {
             assert_eq!(clause, format!("3.3.2.{number}"));

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copy_pieces_split_at_line_ends() {
+    fn copy_data_is_split_at_line_ends() {
         let text = "one\ntwo\nthree\n";
         assert_eq!(pieces(text, 8), ["one\ntwo\n", "three\n"]);
         assert_eq!(pieces(text, 1), ["one\n", "two\n", "three\n"]);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn load_units_cover_every_row_once() {
+    fn tpcc_load_work_units_cover_every_row_once() {
         let tpcc = Tpcc { warehouses: 2, items: 12_345, customers: 30 };
         let units = Unit::all(tpcc);
         let stock_of = |wanted: i32| {

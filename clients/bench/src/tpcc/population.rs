@@ -47,7 +47,7 @@ fn tax(random: &mut StdRng) -> String {
     format!("0.{:04}", random.random_range(0..=2_000))
 }
 
-/// Items `from..=to`.
+/// Generates the rows of the items `from..=to`.
 pub(crate) fn items(random: &mut StdRng, from: i32, to: i32) -> Vec<Batch> {
     let mut batch = Batch::new("tpcc_item");
     for item in from..=to {
@@ -119,8 +119,8 @@ pub(crate) fn customers(
     vec![customers, history]
 }
 
-/// The orders of a district, one of each customer, in random order; the last ones are not
-/// delivered.
+/// Generates a district's initial orders, one per customer, with the customers in random order. The
+/// last orders are loaded as undelivered.
 pub(crate) fn orders(tpcc: Tpcc, random: &mut StdRng, warehouse: i32, district: i32) -> Vec<Batch> {
     let (mut orders, mut lines) = (Batch::new("tpcc_orders"), Batch::new("tpcc_order_line"));
     let mut open = Batch::new("tpcc_new_order");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn population_has_expected_row_and_column_counts() {
+    fn tpcc_initial_data_has_expected_row_and_column_counts() {
         let random = &mut StdRng::seed_from_u64(5);
         assert_eq!(counts(&items(random, 1, 7)), [("tpcc_item", 7, 5)]);
         assert_eq!(counts(&stock(random, 1, 11, 20)), [("tpcc_stock", 10, 17)]);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn population_is_deterministic_for_a_seed() {
+    fn tpcc_initial_data_is_deterministic_for_a_seed() {
         let make = || customers(SMALL, &mut StdRng::seed_from_u64(9), 1, 1).remove(0).text;
         assert_eq!(make(), make());
     }

@@ -4,20 +4,20 @@
 
 use rand::Rng;
 
-/// The syllables of last names (4.3.2.3).
+/// The syllables of customers' last names (TPC-C clause 4.3.2.3).
 const SYLLABLES: [&str; 10] =
     ["BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"];
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 
-/// The constants C of NURand. The two for last names must differ by 65 to 119, but not by 96 or 112
-/// (2.1.6.1).
+/// The run-time constants C of TPC-C's NURand function. The two constants for last names must
+/// differ by 65 to 119, but not by 96 or 112 (clause 2.1.6.1).
 pub(crate) const LAST_NAME_AT_LOAD: i32 = 157;
 pub(crate) const LAST_NAME_IN_RUN: i32 = 223;
 const CUSTOMER: i32 = 259;
 const ITEM: i32 = 7_911;
 
-/// NURand(A, x, y) of 2.1.6.
+/// TPC-C's non-uniform random function NURand(A, x, y), from clause 2.1.6.
 pub(crate) fn non_uniform(
     random: &mut impl Rng,
     spread: i32,
@@ -62,12 +62,13 @@ pub(crate) fn digits(random: &mut impl Rng, length: usize) -> String {
     (0..length).map(|_| char::from(b'0' + random.random_range(0..10u8))).collect()
 }
 
-/// A ZIP code (4.3.2.7).
+/// A random ZIP code (TPC-C clause 4.3.2.7).
 pub(crate) fn zip(random: &mut impl Rng) -> String {
     digits(random, 4) + "11111"
 }
 
-/// A value for `i_data` or `s_data`. One in ten contains ORIGINAL (4.3.3.1).
+/// A random value for the column `i_data` or `s_data`. One in ten contains the text `ORIGINAL`
+/// (TPC-C clause 4.3.3.1).
 pub(crate) fn original(random: &mut impl Rng) -> String {
     let mut text = letters(random, 26, 50);
     if random.random_range(0..10) == 0 {
@@ -91,14 +92,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_name_is_built_from_syllables() {
+    fn tpcc_last_name_is_built_from_syllables() {
         assert_eq!(last_name(0), "BARBARBAR");
         assert_eq!(last_name(371), "PRICALLYOUGHT");
         assert_eq!(last_name(999), "EINGEINGEING");
     }
 
     #[test]
-    fn last_name_constants_differ_as_the_standard_requires() {
+    fn tpcc_last_name_constants_differ_as_the_standard_requires() {
         let distance = LAST_NAME_IN_RUN - LAST_NAME_AT_LOAD;
         assert!((65..=119).contains(&distance) && distance != 96 && distance != 112);
     }
@@ -112,7 +113,8 @@ mod tests {
             assert!((1..=3_000).contains(&chosen));
             seen[usize::try_from(chosen).expect("positive")] += 1;
         }
-        // Uniform choice would give each about 100; NURand gives the hottest many times that.
+        // A uniform distribution would draw each value about 100 times; NURand draws the hottest
+        // value many times more often.
         assert!(seen[1..].iter().max() > Some(&300) && seen[1..].iter().min() < Some(&50));
         for customers in [10, 30, 999, 3_000] {
             let number = last_name_number(&mut random, customers, LAST_NAME_IN_RUN);
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_strings_have_the_specified_format() {
+    fn tpcc_random_strings_have_the_specified_format() {
         let mut random = StdRng::seed_from_u64(4);
         let data: Vec<String> = (0..1_000).map(|_| original(&mut random)).collect();
         assert!(data.iter().all(|text| (26..=50).contains(&text.len())));

@@ -1,5 +1,5 @@
-//! The five transactions (clauses 2.4 to 2.8), one statement at a time over the protocol, as an
-//! application would.
+//! The five TPC-C transactions (clauses 2.4 to 2.8 of the standard). Statements are sent one at a
+//! time, as an application would send them.
 //!
 //! The contended rows (warehouse, district) are updated as late as the transaction allows.
 
@@ -93,7 +93,8 @@ impl Transaction {
         matches!(self, Self::NewOrder(NewOrder { is_rolled_back: true, .. }))
     }
 
-    /// The keying time before the transaction and the think time after it, in seconds (5.2.5).
+    /// The simulated operator's keying time before the transaction and think time after it, in
+    /// seconds (TPC-C clause 5.2.5).
     pub(crate) fn operator_seconds(&self, random: &mut StdRng) -> (f64, f64) {
         let (keying, mean) = match self {
             Self::NewOrder(_) => (18.0, 12.0),
@@ -106,7 +107,7 @@ impl Transaction {
     }
 }
 
-/// Indexes into [`statements`].
+/// The TPC-C statements. Each variant's value is its index in [`statements`].
 #[derive(Clone, Copy)]
 enum Text {
     CustomerByName,
@@ -246,14 +247,15 @@ impl Terminal<'_> {
         self.client.execute(&self.prepared[text as usize], values).await
     }
 
-    /// Among customers with the same last name, picks the middle one by first name (2.5.2.2). Every
-    /// name exists in every district.
+    /// Returns the id of the chosen customer. Among customers with the same last name, picks the
+    /// middle one by first name (TPC-C clause 2.5.2.2). Every last name exists in every district.
     async fn customer(&self, w: i32, d: i32, choice: &CustomerChoice) -> Result<i32, Error> {
         match choice {
             CustomerChoice::Number(number) => Ok(*number),
             CustomerChoice::LastName(name) => {
                 let rows = self.rows(Text::CustomerByName, &[&w, &d, name]).await?;
-                // If no row matches, customer 0 makes the next statement fail, which is reported.
+                // If no customer has this last name, return id 0, which does not exist. The next
+                // statement then fails, and that error is reported.
                 rows.get(rows.len().saturating_sub(1) / 2).map_or(Ok(0), |row| row.try_get(0))
             }
         }
@@ -338,7 +340,8 @@ impl Terminal<'_> {
         Ok(COMMIT)
     }
 
-    /// All districts in one transaction. A district without an open order is left out (2.7.4.2).
+    /// The TPC-C Delivery transaction, which delivers the oldest open order of each district. A
+    /// district without an open order is skipped (clause 2.7.4.2).
     async fn delivery(&self, delivery: Delivery) -> Result<End, Error> {
         let w = delivery.warehouse;
         for d in 1..=DISTRICTS {
@@ -381,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_district_has_a_stock_statement() {
+    fn tpcc_has_a_stock_update_statement_for_each_district() {
         let all = statements();
         assert_eq!(all.len(), TEXTS.len() + 10);
         assert!(all[Text::TakeStock as usize].contains("s_dist_01"));

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Members {
     /// The highest epoch that each cluster has reported.
     epochs: BTreeMap<String, u64>,
-    /// The clusters that each cluster listed when it last reported as the primary.
+    /// For each cluster, the member clusters that it listed when it last answered a probe as the
+    /// primary.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -23,8 +24,8 @@ impl Members {
         self.removed.contains(cluster)
     }
 
-    /// Records the report of a node of `cluster`. The list of a node that is not ready may be
-    /// stale.
+    /// Records what a node of `cluster` has reported. `listed` is the node's list of clusters,
+    /// which may be stale if the node is not ready.
     pub(crate) fn observe(
         &mut self,
         cluster: &str,
@@ -54,8 +55,9 @@ impl Members {
     /// Forgets the epoch of `cluster`, which has reported that it belongs to another global
     /// database, `global_id`.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
-        // A node that has not learned the global id yet reports its cluster's id in its place. That
-        // does not mean that the cluster has left.
+        // A node that has not yet learned the id of its global database reports its cluster's id
+        // instead. Ignore such a report: it does not mean that the cluster has left the global
+        // database.
         if global_id != cluster {
             self.epochs.remove(cluster);
         }

@@ -46,7 +46,7 @@ fn primary_and_standby(configure: impl FnOnce(&mut Config)) -> Routing {
 }
 
 #[test]
-fn writes_never_return_to_an_earlier_epoch() {
+fn pool_never_routes_writes_to_a_primary_of_an_earlier_epoch() {
     let mut routing = primary_and_standby(|_| {});
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
     assert_eq!(chosen(&routing, Access::Read), "b1");
@@ -80,7 +80,7 @@ fn a_near_writer_serves_reads_rather_than_a_distant_standby() {
 }
 
 #[test]
-fn the_region_and_the_lag_limit_exclude_a_standby() {
+fn pool_excludes_a_standby_by_region_and_by_lag_limit() {
     let routing = primary_and_standby(|config| config.region = Some("a".to_owned()));
     assert_eq!(chosen(&routing, Access::Read), "a1 a2");
     let routing = primary_and_standby(|config| config.max_lag = Some(Duration::from_secs(1)));
@@ -96,7 +96,7 @@ fn a_standby_that_has_diverged_gets_no_reads() {
 }
 
 #[test]
-fn a_seed_is_used_only_while_the_advertised_address_is_down() {
+fn pool_uses_a_configured_address_only_while_the_advertised_one_is_down() {
     let mut routing = primary_and_standby(|_| {});
     routing.answered(&address("alias"), report("a2", Role::Primary, 1));
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
@@ -105,13 +105,13 @@ fn a_seed_is_used_only_while_the_advertised_address_is_down() {
 }
 
 #[test]
-fn without_discovery_only_seeds_are_used() {
+fn pool_without_discovery_uses_only_the_configured_hosts() {
     let routing = primary_and_standby(|config| config.discovery = false);
     assert_eq!(chosen(&routing, Access::Read), "a1");
 }
 
 #[test]
-fn a_removed_node_is_forgotten() {
+fn pool_forgets_a_removed_node() {
     let mut routing = primary_and_standby(|_| {});
     routing.failed(&address("a2"), "refused".to_owned());
     routing.failed(&address("b1"), "refused".to_owned());
@@ -123,7 +123,7 @@ fn a_removed_node_is_forgotten() {
 }
 
 #[test]
-fn startup_waits_for_every_address_and_refuses_mixed_seeds() {
+fn pool_startup_probes_every_address_and_refuses_hosts_of_different_databases() {
     let mut routing = unprobed(|_| {});
     routing.failed(&address("a1"), "refused".to_owned());
     routing.fell_silent(&address("alias"));
@@ -152,7 +152,7 @@ fn removed_standby_gets_neither_reads_nor_writes() {
 }
 
 #[test]
-fn epoch_of_an_independent_cluster_is_forgotten() {
+fn pool_forgets_the_epoch_of_a_cluster_that_left_the_global_database() {
     let mut routing = primary_and_standby(|_| {});
     record_probe(&mut routing, "b1", Role::Primary, 2);
     let independent = Report { global_id: "other".to_owned(), ..report("b1", Role::Primary, 2) };

@@ -17,12 +17,14 @@ use crate::splitter::leading_words;
 
 /// The time limit for one lookup, during which the editor is blocked.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bounds how long the DDL of other sessions goes unnoticed.
+/// How long cached catalog names are used. This bounds how long completion misses the DDL of other
+/// sessions.
 const MAXIMUM_AGE: Duration = Duration::from_secs(60);
-/// No lookups are made for this long after one has failed.
+/// After a catalog lookup for completion has failed, no further lookups are made for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
-/// A `schema` of `None` means the search path.
+/// A request for names from the server's catalog, for completion. A `schema` of `None` means the
+/// search path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lookup {
     Schemas,
@@ -65,7 +67,7 @@ impl Lookup {
 }
 
 pub(super) trait Catalog {
-    /// `None` if the lookup failed.
+    /// Fetches the names for `lookup`. Returns `None` if the lookup failed.
     fn fetch(&mut self, lookup: &Lookup) -> Option<Vec<String>>;
 }
 
@@ -80,7 +82,8 @@ impl<C: Catalog> NameCache<C> {
         NameCache { catalog, entries: HashMap::new(), failed_at: None }
     }
 
-    /// While the server is unavailable, returns expired names or none.
+    /// Returns the names for `lookup`, fetching them unless they are cached. While the server is
+    /// unavailable, returns expired names or none.
     pub(super) fn get(&mut self, lookup: Lookup) -> Vec<String> {
         let is_fresh = self.entries.get(&lookup).is_some_and(|(at, _)| at.elapsed() < MAXIMUM_AGE);
         if !is_fresh && self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE) {
@@ -156,7 +159,7 @@ pub(crate) fn may_change_names(statement: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Counts its lookups, and fails those for functions.
+    /// A fake catalog that counts its lookups, and fails every lookup of functions.
     struct Counting(u32);
 
     impl Catalog for Counting {
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn cache_fetches_once_and_pauses_after_a_failure() {
+    fn completion_cache_fetches_once_and_pauses_after_a_failure() {
         let mut cache = NameCache::new(Counting(0));
         assert_eq!([cache.get(Lookup::Schemas), cache.get(Lookup::Schemas)], [["a"], ["a"]]);
         assert_eq!(cache.catalog.0, 1);
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_and_settings_invalidate_names_but_dml_does_not() {
+    fn ddl_and_settings_invalidate_the_completion_cache_but_dml_does_not() {
         for statement in ["/* a */ CREATE table t ()", "set search_path = a", "select 1 INTO t"] {
             assert!(may_change_names(statement), "{statement}");
         }

@@ -28,7 +28,8 @@ pub(super) struct Completion {
     pub(super) candidates: Vec<Candidate>,
 }
 
-/// `before` and `after` are the text on either side of the cursor.
+/// Computes the Tab completions at the cursor. `before` and `after` are the text on either side of
+/// it.
 pub(super) fn complete<C: Catalog>(
     before: &str,
     after: &str,
@@ -52,7 +53,8 @@ pub(super) fn complete<C: Catalog>(
         let lexemes = tokenize(&text).lexemes;
         let statements = lexemes.split(|lexeme| lexeme.token == Token::SemiColon);
         for statement in statements {
-            // No token starts there if the cursor is in a string or a comment.
+            // If the cursor is in a string or a comment, no token starts at `start`, and nothing is
+            // offered.
             if let Some(cursor) = statement.iter().position(|one| one.range.start == start) {
                 collector.add_for_statement(statement, cursor);
             }
@@ -95,7 +97,8 @@ struct Collector<'a, C> {
 }
 
 impl<C: Catalog> Collector<'_, C> {
-    /// `preceding` is the backslash command and any part of its argument before the current word.
+    /// Adds the completion candidates for a backslash command. `preceding` is the command and any
+    /// part of its argument before the current word.
     fn add_for_command(&mut self, preceding: &str) {
         let (command, argument) =
             preceding.split_once(char::is_whitespace).unwrap_or((preceding, ""));
@@ -140,7 +143,8 @@ impl<C: Catalog> Collector<'_, C> {
         }
     }
 
-    /// Columns and aliases take precedence over the thousands of functions and keywords.
+    /// Adds the completion candidates for a position in an expression. Columns and aliases take
+    /// precedence over the thousands of functions and keywords.
     fn add_for_expression(&mut self, scope: &Scope<'_>) {
         for reference in scope.references().take(MAXIMUM_REFERENCES) {
             let columns = scope.columns(reference, self.names);
@@ -156,7 +160,8 @@ impl<C: Catalog> Collector<'_, C> {
         }
     }
 
-    /// After `alias.`, `schema.table.` or `schema.` in an expression.
+    /// Adds the completion candidates that can follow `alias.`, `schema.table.` or `schema.` in an
+    /// expression.
     fn add_qualified(&mut self, scope: &Scope<'_>, schema: Option<String>, qualifier: String) {
         let reference =
             scope.references().find(|one| one.visible_name.as_ref() == Some(&qualifier));
@@ -168,7 +173,8 @@ impl<C: Catalog> Collector<'_, C> {
         } else if self.names.get(Lookup::Schemas).contains(&qualifier) {
             self.add_lookup(Lookup::Functions { schema: Some(qualifier) }, NameKind::Function);
         } else {
-            // The FROM clause may not have been typed yet.
+            // Treat the qualifier as a table name, because the FROM clause may not have been typed
+            // yet.
             self.add_lookup(Lookup::Columns { schema, relation: qualifier }, NameKind::Column);
         }
     }
@@ -180,7 +186,8 @@ impl<C: Catalog> Collector<'_, C> {
         self.add_lookup(Lookup::Relations { schema }, NameKind::Relation);
     }
 
-    /// System objects are offered only once `pg` or their schema has been typed.
+    /// Adds the names that the catalog returns for `lookup`. System objects are offered only once
+    /// `pg` or their schema has been typed.
     fn add_lookup(&mut self, lookup: Lookup, kind: NameKind) {
         let is_unqualified = matches!(
             lookup,
@@ -195,7 +202,8 @@ impl<C: Catalog> Collector<'_, C> {
         self.add_names(names, kind);
     }
 
-    /// Without an opening quote, the typed text matches names in any case.
+    /// Adds the `names` that start with the typed text as candidates. The match ignores case unless
+    /// the typed text starts with a double quote.
     fn add_names(&mut self, names: impl IntoIterator<Item = String>, kind: NameKind) {
         let quoted = self.typed.strip_prefix('"').map(|typed| typed.replace("\"\"", "\""));
         let folded = self.typed.to_lowercase();

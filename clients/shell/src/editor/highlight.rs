@@ -22,7 +22,8 @@ enum Class {
 }
 
 impl Class {
-    /// Only the terminal's basic colours are used, so that its theme applies.
+    /// The style for this class of token. Only the terminal's basic colours are used, so that the
+    /// terminal's theme applies.
     fn style(self) -> Style {
         match self {
             Class::Keyword => Color::Blue.bold(),
@@ -34,7 +35,7 @@ impl Class {
     }
 }
 
-/// The pieces of the result always concatenate to `text`.
+/// Highlights `text`. The pieces of the result always concatenate to `text`.
 pub(super) fn styled(text: &str, colour: Colour) -> StyledText {
     let (mut styled, mut end) = (StyledText::new(), 0);
     if colour == Colour::On && text.len() <= MAXIMUM_BYTES {
@@ -105,7 +106,7 @@ fn unterminated(rest: &str) -> Option<Class> {
 mod tests {
     use super::*;
 
-    /// The coloured pieces, each after the first letter of its class.
+    /// Lists the highlighted pieces of `text`, each prefixed with the first letter of its `Class`.
     fn classes(text: &str) -> String {
         let show = |(range, class): (Range<usize>, Class)| {
             format!("{}:{}", &format!("{class:?}")[..1], &text[range])

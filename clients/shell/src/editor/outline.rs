@@ -13,7 +13,7 @@ use sqlparser::tokenizer::Token;
 
 use super::tokens::{Lexeme, fold};
 
-/// These limits bound the parser's stack and its backtracking.
+/// Limits on the input given to sqlparser, which bound its stack use and its backtracking.
 const PARSER_DEPTH: usize = 12;
 const MAXIMUM_REFERENCE_TOKENS: usize = 64;
 const MAXIMUM_SUBQUERY_TOKENS: usize = 500;
@@ -33,7 +33,7 @@ pub(super) enum Source {
         schema: Option<String>,
         name: String,
     },
-    /// The tokens inside the parentheses.
+    /// A subquery, with the indexes of the tokens inside its parentheses.
     Subquery(Range<usize>),
     Function,
 }
@@ -51,7 +51,8 @@ pub(super) struct Reference {
 }
 
 pub(super) struct Outline {
-    /// For each token, what is expected there and its query block.
+    /// For each token: the kind of word that is expected at its position, and the index of its
+    /// query block.
     positions: Vec<(Expected, usize)>,
     /// The enclosing block of each query block.
     parents: Vec<Option<usize>>,
@@ -111,9 +112,9 @@ struct Level {
     block: usize,
     /// The keyword that began the statement or subquery; empty inside a function call or a list.
     verb: &'static str,
-    /// A comma starts another table reference.
+    /// Whether the scan is inside a FROM clause, where a comma starts another table reference.
     is_in_from: bool,
-    /// A comma starts another CTE.
+    /// Whether the scan is inside a WITH list, where a comma starts another CTE.
     is_in_with: bool,
 }
 
@@ -167,7 +168,8 @@ impl Scan<'_> {
             Token::Number(..) | Token::Placeholder(_) | Token::RBracket => Expected::Keyword,
             Token::Period | Token::DoubleColon => Expected::Keyword,
             _ if lexeme.is_string() => Expected::Keyword,
-            // An operator, a comma or an opening bracket.
+            // Any other token is an operator, a comma or an opening bracket, so an expression
+            // follows.
             _ => Expected::Expression,
         }
     }
@@ -176,7 +178,8 @@ impl Scan<'_> {
         let word = self.lexemes[index].word();
         let previous = index.checked_sub(1).map(|before| &self.lexemes[before]);
         let previous_word = previous.map_or("", Lexeme::word);
-        // UPDATE and DELETE also occur in `FOR UPDATE`, `DO UPDATE` and `ON DELETE`.
+        // Check whether a statement can start here, because the words UPDATE and DELETE also occur
+        // in `FOR UPDATE`, `DO UPDATE` and `ON DELETE`.
         let starts_statement = expected == Expected::Statement
             || previous.is_some_and(|one| matches!(one.token, Token::LParen | Token::RParen))
             || matches!(previous_word, "analyze" | "verbose" | "as");
@@ -296,7 +299,8 @@ impl Scan<'_> {
         (is_alias && (alias.explicit || allows_bare_alias)).then_some(alias)
     }
 
-    /// `name [(columns)] AS [NOT] [MATERIALIZED] (query)`
+    /// Records the CTE that starts at token `index`, which has the form `name [(columns)] AS [NOT]
+    /// [MATERIALIZED] (query)`.
     fn add_cte(&mut self, index: usize) {
         let (mut at, mut column_aliases) = (index + 1, Vec::new());
         let opens = |at: usize| self.lexemes.get(at).is_some_and(|one| one.token == Token::LParen);

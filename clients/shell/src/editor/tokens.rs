@@ -61,7 +61,7 @@ pub(super) struct Tokens {
 
 pub(super) fn tokenize(text: &str) -> Tokens {
     let mut spans = Vec::new();
-    // After an error, `spans` has the tokens before it.
+    // The error can be ignored: `spans` then holds the tokens before the invalid one.
     let _ = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location_into_buf(&mut spans);
     let mut tokens = Tokens { lexemes: Vec::new(), comments: Vec::new(), end: 0 };
     // sqlparser locates tokens by line and character, both counted from 1.

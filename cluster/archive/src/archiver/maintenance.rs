@@ -46,8 +46,8 @@ impl Archiver {
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
-        // After a failure, make the next call sweep. The sweep commits a manifest edit, which also
-        // settles whether the failed job's edit took effect.
+        // After a failure, clear `swept_at`, so that the next call runs `sweep`. That commits a
+        // manifest edit, which also settles whether the failed job's own edit took effect.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 
@@ -57,15 +57,16 @@ impl Archiver {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Deletes layer files that the manifest does not list. It first begins a new epoch while no
-    /// layer is being uploaded, so that no later edit can refer to the deleted files.
+    /// Deletes layer files that the manifest does not list. First, while no layer is being
+    /// uploaded, it advances the archive's epoch. The manifest accepts new layers only from the
+    /// current epoch, so no later edit can refer to a deleted file.
     fn sweep(&self) -> Result<()> {
         let shipping = self.stream.lock();
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
         drop(shipping);
-        // If damage was recorded, keep the files of earlier archivers, because a lost manifest edit
-        // may refer to them.
+        // If the manifest records damage, keep the files that earlier archivers wrote, because a
+        // lost manifest edit may refer to them.
         let first = manifest.damaged_until().map_or(0, |_| self.archive.epoch_at_open() + 1);
         let is_orphan = |id: LayerId| {
             (first..manifest.epoch()).contains(&id.epoch) && !manifest.layers().contains_key(&id)
@@ -144,8 +145,9 @@ impl Archiver {
         let mut input = Merge::new(cursors.collect::<Result<_>>()?, Direction::Ascending);
         let mut writer =
             self.new_layer(LayerKind::Log { level: level(&layers[0]).saturating_add(1) }, range)?;
-        // A record holds its key's net change since the start of its layer. `base` is the current
-        // key's net change over all earlier input layers.
+        // Each record holds the net change of its key since the start of its own layer, so the
+        // merged record must also include the earlier layers. `base` is the net change of the
+        // current key over all earlier input layers.
         let (mut base, mut change) = (Change::default(), Change::default());
         let (mut key, mut previous_layer) = (Vec::new(), 0);
         while let Some((layer, record)) = input.peek() {

@@ -1,4 +1,5 @@
-//! The Bloom filter of a log file, which spares a clone most fetches for a point read.
+//! The Bloom filter of a log layer's file. It lets a clone skip most files when it reads a single
+//! key.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,7 @@ pub use xxhash_rust::xxh3::xxh3_64 as hash;
 const BITS_PER_KEY: usize = 10;
 const PROBES: u64 = 4;
 
-/// An empty filter matches every key.
+/// A Bloom filter over key hashes. An empty filter matches every key.
 #[derive(Serialize, Deserialize)]
 pub struct Bloom(Bytes);
 

@@ -63,8 +63,8 @@ impl ReadAhead {
 }
 
 impl Cursor {
-    /// A cursor at the first record of the range, if there is one. `cursors` is the number that
-    /// share the read-ahead budget.
+    /// Opens a cursor at the first record in `range`, or returns `None` if the range is empty. The
+    /// read-ahead budget is divided among `cursors` cursors.
     pub fn open(
         reader: &LayerReader,
         range: &KeyRange,

@@ -16,7 +16,7 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// `cursors` go from the oldest layer to the newest.
+    /// Creates a merge of `cursors`, which must be ordered from the oldest layer to the newest.
     pub fn new(cursors: Vec<Option<Cursor>>, direction: Direction) -> Merge {
         let merge = Merge {
             cursors: cursors.into_iter().flatten().collect(),

@@ -10,7 +10,7 @@ use super::{Extent, FileIndex, KeyRange, Layer, LayerId, Record};
 use crate::envelope::Objects;
 use crate::error::{Error, Result};
 
-/// The capacity of each of a clone's two caches.
+/// The capacity of each of a clone's two read caches: one for file indexes and one for blocks.
 const CACHE_BYTES: u64 = 48 << 20;
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
@@ -145,8 +145,9 @@ impl LayerReader {
         fetch: impl FnOnce(Range<u64>) -> Result<Bytes>,
     ) -> Result<Arc<Block>> {
         let extent = &index.blocks[block];
-        // A key's versions may span blocks. The key is visible only in the block that has its last
-        // visible version.
+        // A key's versions may span several blocks. When reading as of a timestamp, only the block
+        // with the key's last version up to that timestamp may return the key. So check whether the
+        // next block starts with a visible version.
         let next = index.blocks.get(block + 1).or(self.layer.files.get(file + 1));
         let is_visible = |extent: &&Extent| self.as_of.is_some_and(|at| extent.first_tau <= at);
         let superseded = next.filter(is_visible).map(|next| &next.first_key[..]);

@@ -11,7 +11,8 @@ use crate::compaction::Tuning;
 use crate::envelope::Objects;
 use crate::error::{Error, Result};
 
-/// Dropping an unfinished writer deletes what it has uploaded.
+/// Writes one layer and uploads its files. Dropping the writer before it has finished deletes the
+/// uploaded files.
 pub struct LayerWriter<'a> {
     objects: &'a Objects,
     tuning: &'a Tuning,
@@ -58,7 +59,8 @@ impl<'a> LayerWriter<'a> {
         }
     }
 
-    /// Records must ascend by key and timestamp. Returns whether a file was uploaded.
+    /// Adds a record to the layer. Records must be pushed in ascending order of key and timestamp.
+    /// Returns whether this call uploaded a file.
     pub fn push(&mut self, Record { key, tau, change }: Record<'_>) -> Result<bool> {
         if self.layer.kind != LayerKind::Snapshot {
             self.file.key_hashes.push(bloom::hash(key));
@@ -110,9 +112,10 @@ impl<'a> LayerWriter<'a> {
         self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
-            // File names are unique, so an existing object should come from an earlier attempt of
-            // this upload. Check that it exists. If it does not, report an outage and not damage,
-            // because the manifest does not refer to the file yet.
+            // The file name is taken. Names are unique, so the object should come from an earlier
+            // attempt of this same upload; check that it really exists. If it does not, report the
+            // store as unavailable rather than damaged, because the manifest does not refer to the
+            // file yet.
             self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
                 Error::Missing(_) => {
                     Error::Unavailable(format!("the store refuses to create {name}"))
@@ -137,7 +140,7 @@ impl<'a> LayerWriter<'a> {
 impl Drop for LayerWriter<'_> {
     fn drop(&mut self) {
         if !self.layer.files.is_empty() {
-            // If this fails, the next sweep deletes the files.
+            // If this deletion fails, the archiver's next sweep for orphaned files deletes them.
             let _ = self.objects.store().delete(self.layer.file_names().collect());
         }
     }

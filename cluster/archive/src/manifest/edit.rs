@@ -50,13 +50,14 @@ pub enum Update {
     },
     /// Begins a span, which is a time range without missing commits, at this stream position.
     Begin(StreamPosition),
-    /// Extends the last span, with a layer if there were commits.
+    /// Extends the archive from `from` to the new end `tip`. `layer` holds the commits in between,
+    /// or is `None` if there were none.
     Append {
         from: Timestamp,
         tip: StreamPosition,
         layer: Option<Arc<Layer>>,
     },
-    /// Adds a snapshot, or replaces the log layers that a merged one covers.
+    /// Adds a snapshot layer, or adds a merged log layer in place of the log layers that it covers.
     AddLayer(Arc<Layer>),
     /// Gives up the ability to restore times before `cutoff`.
     Expire {
@@ -71,7 +72,8 @@ fn require(condition: bool) -> Result<()> {
 }
 
 impl Manifest {
-    /// Returns the layers that lost their last reference. After an error nothing has changed.
+    /// Applies `edit`, and returns the layers that the manifest no longer references. On an error
+    /// the manifest is unchanged.
     pub(crate) fn apply(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         match edit {
             Edit::Claim { writer, epoch } => {

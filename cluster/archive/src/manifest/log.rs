@@ -20,12 +20,12 @@ use crate::error::{Error, Result};
 use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
 
-/// The bounds on the number of edits between checkpoints. The number grows with the manifest's
-/// size, which keeps the checkpoint cost per edit constant.
+/// The bounds on the number of manifest edits between two checkpoints. Within them, the number
+/// grows with the manifest's size, which keeps the checkpoint cost per edit constant.
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
 const FILES_PER_EDIT: usize = 64;
-/// How often an operation is retried after losing a race with another writer.
+/// How many times a manifest operation is attempted when it keeps losing races with other writers.
 const ATTEMPTS: usize = 100;
 
 fn contended() -> Error {
@@ -37,7 +37,7 @@ fn empty_edit() -> Edit {
     Edit::Unpin { name: String::new() }
 }
 
-/// How far a log has been read or written.
+/// How far the manifest's log of edits and checkpoints has been read or written.
 #[derive(Clone, Copy, Default)]
 pub struct LogEnd {
     /// The number of the last edit applied to the manifest.
@@ -50,8 +50,9 @@ pub struct ManifestLog {
     objects: Arc<Objects>,
     manifest: Arc<Manifest>,
     end: LogEnd,
-    /// The last edit, of which the next edit will contain a copy. `None` if its effect was loaded
-    /// from a checkpoint.
+    /// The last manifest edit. It is kept because each edit stores a redundant copy of the edit
+    /// before it. `None` if the manifest was loaded from a checkpoint that already includes this
+    /// edit.
     last_edit: Option<Edit>,
 }
 
@@ -127,8 +128,9 @@ impl ManifestLog {
                     return self.confirm(manifest, number, last_edit).map(drop);
                 }
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // The edit is damaged, or a stalled writer has recreated it after its number was
-                // deleted. Reloading handles both cases.
+                // The manifest edit cannot be used: it is damaged, or a stalled writer has reused
+                // its number after the original edit was deleted. Reloading the manifest handles
+                // both cases.
                 Err(_) => return self.reload(),
             }
         }
@@ -172,7 +174,8 @@ impl ManifestLog {
                     }
                     if let Some(cause) = loss {
                         tracing::error!(%cause, "the backup continues without a part of its manifest");
-                        // Write a checkpoint now, because readers cannot replay past the lost edit.
+                        // Write a checkpoint at once after accepting the loss of an earlier edit,
+                        // because readers cannot replay the edits past the lost one.
                         self.checkpoint().inspect_err(|_| drop(self.reload()))?;
                     } else if let Err(error) = self.checkpoint_if_due() {
                         tracing::warn!(%error, "could not checkpoint the archive's manifest");
@@ -185,7 +188,8 @@ impl ManifestLog {
         Err(contended())
     }
 
-    /// Writes an empty edit, which contains a copy of the last one.
+    /// Writes an empty manifest edit. Each edit contains a copy of the previous one, so this stores
+    /// a second copy of the last edit.
     pub fn repeat_last_edit(&mut self) -> Result<()> {
         if self.manifest.keeps_copies() { self.commit(&empty_edit()).map(drop) } else { Ok(()) }
     }
@@ -238,8 +242,8 @@ impl ManifestLog {
             let reads = map_concurrently(store, &spare, |name| {
                 separate_damage(objects.read(name).map(drop))
             })?;
-            // No edit is deleted until two checkpoints exist. So if the first edits are gone and
-            // there is only one checkpoint, another one was lost.
+            // The manifest's edits are deleted only once two checkpoints exist. So if the first
+            // edits are gone and there is only one checkpoint, a second checkpoint was lost.
             let first_edit = numbers(store, EDITS)?.first().copied().unwrap_or(0);
             if numbers(store, CHECKPOINTS)?.pop() != stored.end.checkpoint {
                 continue;

@@ -25,7 +25,7 @@ fn lasting(manifest: &Manifest) -> impl Iterator<Item = (&String, &Pin)> {
     manifest.pins.iter().filter(|(_, pin)| pin.kind != PinKind::Restore && manifest.keeps_copies())
 }
 
-/// The objects' names, oldest pin first.
+/// Lists the names of the objects that store pins, oldest pin first.
 pub fn list(objects: &Objects) -> Result<Vec<String>> {
     let mut names: Vec<String> =
         objects.store().list(FOLDER)?.into_iter().map(|(name, _)| name).collect();
@@ -35,8 +35,9 @@ pub fn list(objects: &Objects) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Writes a pin's object. Returns `false` without writing for a restore pin, for an unknown pin,
-/// and before cluster version 3.
+/// Writes a pin to its own object in the store, as a redundant copy of the manifest's entry. Writes
+/// nothing and returns `false` if the pin is unknown or belongs to a running restore, or if the
+/// cluster version is below 3.
 pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) -> Result<bool> {
     let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
         return Ok(false);
@@ -68,8 +69,9 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// Reads the objects of pins that are not in `manifest`, and returns the highest edit number that
-/// they record, or 0. An edit with that number must once have existed.
+/// Detects lost manifest edits through the separately stored pin objects. Reads the objects of pins
+/// that `manifest` does not list, and returns the highest edit number recorded in them, or 0. An
+/// edit with that number must once have existed.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();

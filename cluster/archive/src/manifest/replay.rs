@@ -1,8 +1,8 @@
-//! Reads the manifest from its checkpoints and edits, also if some of them are damaged or missing.
+//! Reads the manifest from its checkpoints and edits, even if some of them are damaged or missing.
 //!
-//! A lost checkpoint is replaced by the one before it, and a lost edit by the copy in its
-//! successor. Without a copy the manifest is complete only up to the edit before, and
-//! [`super::salvage`] takes what it can from the later ones.
+//! If a checkpoint is lost, the checkpoint before it is used. If an edit is lost, the copy of it in
+//! the next edit is used. If that copy is lost too, the manifest is complete only up to the
+//! previous edit, and [`super::salvage`] recovers what it can from the later edits.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub(super) fn name(folder: &str, number: u64) -> String {
     format!("{folder}/{number:020}")
 }
 
-/// The number in an object's name. Accepts the suffix of an interrupted upload.
+/// Parses the sequence number from the name of a manifest object. Any suffix, such as that of an
+/// interrupted upload, is ignored.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     name.split_once('/')?.1.get(..20)?.parse().ok()
 }
@@ -45,8 +46,9 @@ pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
     }
 }
 
-/// Contents that have a valid checksum but cannot be decoded are a newer format. They are not
-/// damage, which a repair would overwrite.
+/// Decodes the contents of a manifest object. Contents that have a valid checksum but cannot be
+/// decoded are reported as a newer format and not as damage, because a repair would overwrite a
+/// damaged object.
 pub(super) fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
     postcard::take_from_bytes(plain).map_err(|error| {
         Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
@@ -57,7 +59,8 @@ pub(super) fn read_manifest(objects: &Objects, name: &str) -> Result<Manifest> {
     Ok(decode(name, &objects.read(name)?)?.0)
 }
 
-/// An edit, and the copy of its predecessor if it has one.
+/// Reads the manifest edit `number`. Also returns the redundant copy of the previous edit, if the
+/// object contains one.
 pub(super) fn read_edit(objects: &Objects, number: u64) -> Result<(Edit, Option<Edit>)> {
     let name = name(EDITS, number);
     let plain = objects.read(&name)?;
@@ -65,7 +68,8 @@ pub(super) fn read_edit(objects: &Objects, number: u64) -> Result<(Edit, Option<
     Ok((edit, if rest.is_empty() { None } else { Some(decode(&name, rest)?.0) }))
 }
 
-/// The readable edits after `base`, and the errors of the others, both by number.
+/// Reads the manifest edits numbered above `base`. Returns the readable edits and the errors of the
+/// unreadable ones, each keyed by edit number.
 fn read_edits(
     objects: &Objects,
     listed: &[u64],
@@ -110,7 +114,7 @@ pub(super) struct Replayed {
     pub manifest: Manifest,
     /// The highest number of any stored edit or checkpoint.
     pub number: u64,
-    /// The edit with `number`, if it was read.
+    /// The manifest edit that has the highest number (`number`), if it was read.
     pub last_edit: Option<Edit>,
 }
 
@@ -140,12 +144,14 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
         }
         next += 1;
     }
-    // Detect that the last edits were deleted. The edit with the newest checkpoint's number is
-    // always kept, and layer files cannot exist before the first edit.
+    // Detect whether the manifest's last edits were deleted. There are two signs: the edit with the
+    // newest checkpoint's number, which is always kept, is missing; or layer files exist although
+    // there is no edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // A pin object that records a later edit than the last one listed means that the edit was lost,
-    // unless it was created after the listing. So list the edits again to be sure.
+    // Each stored pin object records the number of the last manifest edit. If that number is above
+    // the last edit listed, then either the edit was lost or it was created after the listing. List
+    // the edits again to tell which.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

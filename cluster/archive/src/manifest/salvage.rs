@@ -1,12 +1,13 @@
-//! Rebuilds as much as possible of a manifest that has lost an edit. No I/O.
+//! Rebuilds as much as possible of a manifest when one of its edits is lost. No I/O.
 //!
-//! The later edits cannot be applied as they are, but their layers are still valid: each holds all
-//! commits of its range. Even earlier times need them, because they may have replaced earlier
-//! layers by merges. A lost append becomes a gap between spans.
+//! The edits after the lost one cannot be applied unchanged, but their layers are still valid: each
+//! holds all commits of its time range. Those layers are needed even to restore earlier times,
+//! because a merge may have replaced earlier layers with them. If the lost edit appended commits,
+//! their time range becomes a gap in the archive.
 //!
-//! The lost edit may have recorded a change of the clock, so no later time can be restored. Named
-//! snapshots can, because they need no clock. An archiver accepts the loss, and continues with a
-//! new snapshot.
+//! The lost edit may have recorded a change of the clock offset, so no wall time after it can be
+//! restored. Named snapshots can, because they do not depend on the clock. The next archiver
+//! accepts the loss, and continues with a new snapshot.
 
 use std::sync::Arc;
 
@@ -26,14 +27,15 @@ pub(super) struct Damage {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
-    /// The end of the archive at the last good edit.
+    /// The timestamp up to which the archive reached at the last manifest edit before the lost one.
     pub complete_until: Timestamp,
     /// The number of readable edits after the lost one.
     pub later_edits: usize,
 }
 
 impl Manifest {
-    /// Applies an edit that follows a lost edit, as far as it is still valid.
+    /// Applies a manifest edit although an earlier edit is missing or damaged. The parts of the
+    /// edit that are no longer valid are skipped.
     pub(super) fn salvage(&mut self, edit: &Edit) {
         match edit {
             Edit::Claim { writer, epoch } => {
@@ -44,8 +46,8 @@ impl Manifest {
                 self.salvage_update(update);
             }
             Edit::Pin { name, at, .. } => {
-                // The lost edit may have removed an older pin with the same name, so remove it
-                // here.
+                // An earlier, lost manifest edit may have removed an older pin with this name.
+                // Remove such a pin here, so that the new one can be added.
                 self.pins.retain(|other, pin| other != name || pin.at == *at);
                 let _ = self.apply(edit);
             }
@@ -54,8 +56,8 @@ impl Manifest {
     }
 
     fn salvage_update(&mut self, update: &Update) {
-        // The lost edit may have begun a new epoch. This edit was valid when it was made, so take
-        // the epoch from its layer.
+        // An earlier, lost manifest edit may have advanced the archive's epoch. This update was
+        // valid when it was written, so its layer's id holds the correct epoch.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }
@@ -63,8 +65,9 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // An append that ends at the current tip is ignored as a duplicate. Move the tip's
-            // watermark back to `from`, so that this append is applied.
+            // Applying an append that ends at the archive's current end (`tip`) does nothing,
+            // because it looks like a duplicate. Set the tip's watermark back to `from`, so that
+            // this append is applied.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }
@@ -82,7 +85,8 @@ impl Manifest {
         }
     }
 
-    /// Records that no commit is missing in this range, which joins the spans that it touches.
+    /// Records that the archive has every commit from `from` to `to`. The range is merged with the
+    /// existing spans (gap-free ranges of commits) that it touches.
     fn include_span(&mut self, from: Timestamp, to: Timestamp) {
         let touched = self.spans.partition_point(|span| span.1 < from)
             ..self.spans.partition_point(|span| span.0 <= to);
@@ -92,7 +96,8 @@ impl Manifest {
         self.spans.splice(touched, [joined]);
     }
 
-    /// Takes a pin from its own object, whose list of layers is authoritative.
+    /// Restores a pin from its separately stored object, `single`, which is a manifest that
+    /// contains only that pin. The list of layers in `single` is authoritative.
     pub(super) fn salvage_pin(&mut self, single: Manifest) {
         let age = |shape: &ClusterShape| (shape.version, shape.home_regions.len());
         if age(&self.shape) < age(&single.shape) {
@@ -115,8 +120,8 @@ impl Manifest {
         self.damage = Some(Damage { cause, loss: Some(loss) });
     }
 
-    /// Makes the salvaged state final. All its layers count as damaged, because the lost edit may
-    /// have freed any of them.
+    /// Accepts the manifest as it was rebuilt after a lost edit. All its layers are marked as
+    /// damaged, because the lost edit may have deleted any of them.
     pub(super) fn accept_loss(&mut self) {
         self.damage = None;
         self.damaged_until = self.damaged_until.max(Some(self.end()));
@@ -126,7 +131,7 @@ impl Manifest {
         Some(self.damage.as_ref()?.loss?.complete_until)
     }
 
-    /// Why a part of the manifest is lost, if one is.
+    /// The error that made part of the manifest unreadable, or `None` if no part is lost.
     pub fn loss(&self) -> Option<&Error> {
         self.damage.as_ref().filter(|damage| damage.loss.is_some()).map(|damage| &damage.cause)
     }

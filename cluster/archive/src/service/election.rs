@@ -1,8 +1,9 @@
 //! Decides when a node tries to become the archiver. A state machine without I/O.
 //!
-//! The archiver stays as long as it makes progress. After a silence the other candidates try in the
-//! order of their ids. Timing affects only the lag: the manifest's epoch admits one writer even if
-//! several nodes try.
+//! A node remains the archiver as long as it makes progress. If it reports none for a while, the
+//! other candidates try to take over, in the order of their ids. The timing affects only the
+//! backup's lag, not its correctness: the manifest's epoch admits one writer even if several nodes
+//! try.
 
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use crate::archiver::OnGap;
 
 const SILENCE: Duration = Duration::from_secs(2);
 const STAGGER: Duration = Duration::from_secs(1);
-/// Candidates wait in the order of their ids before they claim the archive. All those with at least
-/// this many candidates ahead of them wait equally long.
+/// A node's rank is the number of candidates with a lower id, and a higher rank waits longer before
+/// it tries to become the archiver. Ranks are capped at this value.
 const MAX_RANK: usize = 4;
-/// A node whose journals were trimmed past the archive's end waits this long for another node to
-/// take over, before it continues the archive with a gap.
+/// If this node's journals no longer have the entries that the archive needs next, the node waits
+/// this long for another node to become the archiver. Then it continues the archive itself, leaving
+/// a gap.
 const GAP_DELAY: Duration = Duration::from_secs(15);
 /// An archiver whose request has hung for this long lets another node take over.
 const STALL: Duration = Duration::from_secs(60);
@@ -43,7 +45,7 @@ impl Election {
         self.has_volunteered = true;
     }
 
-    /// Records that this node's journals were trimmed past the archive's end.
+    /// Records that this node's journals no longer have the entries that the archive needs next.
     pub fn found_trimmed(&mut self, now: Duration) {
         self.trimmed_since.get_or_insert(now);
     }
@@ -52,7 +54,8 @@ impl Election {
         now >= self.progress_at + STALL
     }
 
-    /// `Some` if `node` should try to claim the archive now. `previous` is the last known archiver.
+    /// Decides whether `node` should try to become the archiver now. If so, returns what it should
+    /// do about journal entries that it no longer has. `previous` is the last known archiver.
     pub fn should_claim(
         &self,
         now: Duration,
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn election_staggers_candidates_and_accepts_a_gap_last() {
+    fn archiver_election_staggers_candidates_and_delays_one_with_trimmed_journals() {
         let mut election = Election::new(Duration::ZERO);
         let claims = |election: &Election, now| {
             [2, 3, 4].map(|node| election.should_claim(now, node, &[1, 2, 3], Some(1)))

@@ -36,7 +36,7 @@ pub fn backup_is_off() -> Error {
     Error::Invalid("backup is off; turn it on with quorate cluster set --archive URL".to_owned())
 }
 
-/// A requested change of the settings. Those that are not given keep their values.
+/// A requested change of the backup settings. Settings that are not given keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsChange {
     pub turn_off: bool,
@@ -46,8 +46,8 @@ pub struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// The settings of this change that differ from `earlier`. If the location differs, the key
-    /// file is included even if it is the same.
+    /// Returns only those settings of this change that differ from `earlier`. If the location
+    /// differs, the key file is included even if it is unchanged.
     pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
         let location = self.location.clone().filter(|_| self.location != earlier.location);
         SettingsChange {
@@ -64,7 +64,8 @@ impl SettingsChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// A new id is generated each time the destination is set.
+    /// Identifies this setting of the backup destination. A new id is generated each time the
+    /// destination is set.
     id: Uuid,
     set_by: u32,
     pub location: Location,
@@ -122,9 +123,9 @@ impl Settings {
         self.destination.as_ref().filter(|destination| self.created != Some(destination.id))
     }
 
-    /// Whether `node` may create the archive. It is created only once per destination, and a
-    /// directory only by the node that set it. Otherwise a node that does not share the directory
-    /// would start a second archive.
+    /// Whether `node` may create the archive. The archive is created only once per destination. If
+    /// the destination is a directory, only the node that configured it may create the archive,
+    /// because a node that does not share that directory would start a second one.
     pub fn may_create(&self, node: u32) -> bool {
         self.pending()
             .is_some_and(|new| new.set_by == node || matches!(new.location, Location::S3(_)))

@@ -53,7 +53,7 @@ pub struct Status {
     pub archiver: Option<u32>,
     /// The seconds since the latest time up to which every commit is archived.
     pub lag_seconds: Option<f64>,
-    /// Nothing was committed between the latest restorable time and this one.
+    /// If set, nothing was committed between the latest restorable time and this time.
     pub unchanged_until: Option<WallTime>,
     pub error: Option<String>,
     pub warnings: Vec<String>,

@@ -1,5 +1,5 @@
-//! The tasks of a node that wait for the store: claiming the archive, shipping the log, and
-//! maintenance.
+//! The backup tasks that make requests to the object store: becoming the archiver, uploading new
+//! commits, and maintenance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +13,21 @@ use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// Without commits, the archiver checks this often whether the window must be extended.
+/// While nothing is committed, the archiver checks this often whether it must extend the archive's
+/// restorable time range.
 const IDLE_NANOS: u64 = 2_500_000_000;
 /// In an idle cluster the archiver makes a heartbeat commit this often. That lets the journals be
 /// trimmed, and keeps the last archived commit recent.
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
-/// How often a node that is not the archiver checks that it could open the archive. The next two
-/// constants apply instead for S3 and after a failed check.
+/// How often a node that is not the archiver checks that it could open the archive.
+/// `S3_PROBE_INTERVAL` applies instead for S3, and `PROBE_RETRY` after a failed check.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
 const S3_PROBE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const PROBE_RETRY: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Stores the result of a step, and logs when a series of failures begins.
+/// Stores in `slot` the error of the latest backup operation, or clears it after a success. Logs
+/// only the first error of a series.
 fn note(slot: &mut Option<String>, error: Option<&Error>) {
     if let Some(error) = error {
         metrics::counter!("quorate_backup_errors_total").increment(1);
@@ -113,9 +115,9 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     let claimed =
         blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
     if matches!(claimed, Err(Error::NotReady(_))) {
-        // This node is behind the archive's end: it either lags or is a copy of the cluster. A new
-        // commit lets the next attempt tell which, before a copy's journals have grown past the
-        // archived positions.
+        // This node is behind the archive's end: it either lags, or runs on a copy of the cluster's
+        // data. Make a commit, so that the next attempt can tell which it is, before the journals
+        // of a copy have grown past the archived positions.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -124,8 +126,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if let Some(write) = settings.mark_created() {
         service.commit(vec![write]).await?;
     } else {
-        // Make a commit, so that the archive ends with one that no existing copy of this cluster
-        // has.
+        // Make a commit, so that the archive ends with a commit that no existing copy of this
+        // cluster's data has. Such a copy then cannot continue the archive.
         service.commit_heartbeat().await;
     }
     {
@@ -133,8 +135,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         if state.settings.destination != settings.destination {
             return Ok(false);
         }
-        // Setting `state.archiver` starts the progress reports. Do so before the first upload, or
-        // on a slow link another node would take over during it.
+        // Setting `state.archiver` starts the progress reports to the other nodes. Do so before the
+        // first upload: on a slow link, another node would otherwise take over during that upload.
         tracing::info!(archive = %archiver.archive(), "this node archives");
         state.archiver = Some(archiver.clone());
     }
@@ -149,7 +151,8 @@ async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bo
         (service.config.clock.now().latest, service.config.source.storage.changed_at());
     let is_urgent = {
         let state = service.state.lock();
-        // After an error, make a request even when idle: only a success clears the error.
+        // After an error, write to the archive even if the database is idle, because only a
+        // successful request clears the error.
         state.wanted > tip || state.error.is_some()
     };
     let checked = archiver.checked_until().max(tip);
@@ -179,7 +182,8 @@ async fn describe_and(
     blocking(move || archiver.describe(shape, offset).and_then(|()| step(&archiver))).await
 }
 
-/// Runs until the archiver is replaced.
+/// The archive's background maintenance loop, which includes expiry and scrubbing. Runs until
+/// `archiver` is replaced.
 async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
     let (clock, scrubber): (Arc<Mutex<ExpiryClock>>, Arc<Mutex<Scrubber>>) = Default::default();
     let (mut backoff, mut scrub_at, mut scrub_error) = (SHIP_INTERVAL, Duration::ZERO, None);
@@ -217,8 +221,9 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Raise the delay only while the store is reachable, when a failed job may have
-                // uploaded a lot of data. During an outage, attempts fail at once and cost little.
+                // Increase the retry delay only if the store is reachable, because then the failed
+                // job may have uploaded a lot of data. During an outage of the store, attempts fail
+                // at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

@@ -154,7 +154,8 @@ async fn get(
     })
 }
 
-/// S3 error documents echo the access key and the session token, so only their code is kept.
+/// Replaces the XML error document in an S3 error message with its error code, because the document
+/// can echo the access key and the session token.
 fn without_body(message: &str) -> String {
     let Some((before, body)) = message.split_once('<') else { return message.to_owned() };
     let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
@@ -168,8 +169,8 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Unlike `object_store`, includes the temporary files of interrupted uploads, so that they get
-/// deleted.
+/// Lists the files in a folder with their sizes. Unlike `object_store`'s listing, this includes the
+/// temporary files of interrupted uploads, so that they get deleted.
 fn list_directory(root: &std::path::Path, folder: &str) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for entry in if_found(root.join(folder).read_dir())?.into_iter().flatten() {

@@ -12,7 +12,8 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::envelope::{HEADER, HEADER_COPY};
 
-/// The archive's own folders. Its root may be a mount point with other contents.
+/// The folders that belong to the archive. Only these are touched, because the archive's root may
+/// be a mount point with other contents.
 const FOLDERS: [&str; 5] = ["layers", "edits", "checkpoints", "pins", "clock"];
 const OTHERS: u32 = 0o007;
 
@@ -70,7 +71,8 @@ fn publish(
     }
 }
 
-/// Atomic and durable. Returns `false` if the name is taken.
+/// Creates the object `name` as a file, atomically and durably. Returns `false` if the name is
+/// taken.
 pub fn create(
     root: &Path,
     name: &str,
@@ -101,8 +103,8 @@ pub fn create(
     }
 }
 
-/// Removes the access of others from an archive created under a permissive umask. Group access may
-/// be intended, and stays.
+/// Removes the permission bits for "other" users from an archive that was created under a
+/// permissive umask. Group permissions are kept, because they may be intended.
 pub fn exclude_others(root: &Path) -> io::Result<()> {
     for path in [HEADER, HEADER_COPY].into_iter().chain(FOLDERS).map(|name| root.join(name)) {
         if let Some(mode) =
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn publish_without_hard_links_never_replaces_a_file() {
+    fn directory_archive_without_hard_links_never_replaces_a_file() {
         let root = tempfile::TempDir::new().expect("a directory");
         let [staged, path] = ["staged", "object"].map(|name| root.path().join(name));
         let create = |text: &str| {
@@ -154,11 +156,12 @@ mod tests {
     }
 
     #[test]
-    fn new_object_gets_the_owner_and_mode_of_the_header() {
+    fn new_archive_file_gets_the_owner_and_mode_of_the_header_file() {
         let root = tempfile::TempDir::new().expect("a directory");
         let header = File::create_new(root.path().join("header")).expect("created");
         header.set_permissions(Permissions::from_mode(0o646)).expect("set");
-        // Takes effect if the test runs as root.
+        // Give the header another owner. This succeeds only if the test runs as root, so the error
+        // is ignored.
         let _ = fchown(&header, Some(54_321), Some(54_321));
         let header = header.metadata().expect("readable");
         assert!(create(root.path(), "edits/1", b"first", Some(&header)).expect("created"));

@@ -47,7 +47,8 @@ fn check_endpoint(text: &str) -> Result<()> {
     }
 }
 
-/// Resolves `..` now, because the working directory may not outlive the archive.
+/// Makes `path` the absolute location of an archive. `..` is resolved now, because the working
+/// directory may be deleted while the archive is still in use.
 fn directory(path: PathBuf) -> Result<Location> {
     let mut resolved = PathBuf::new();
     for component in std::path::absolute(path).map_err(invalid)?.components() {
@@ -194,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_is_normalized_and_secrets_are_rejected_unquoted() {
+    fn archive_url_is_normalized_and_secrets_are_rejected_without_being_echoed() {
         for (text, expected) in [
             ("/nowhere/a/../b/", "/nowhere/b"),
             ("file:///nowhere/a%20b", "/nowhere/a b"),

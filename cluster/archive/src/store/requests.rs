@@ -42,8 +42,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Parses the HTTP status from the message, because `object_store` keeps the type with the
-    /// status private.
+    /// Whether the error is a timeout, throttling or a temporary server error. The HTTP status is
+    /// parsed from the message, because `object_store` keeps the type that holds it private.
     fn is_throttled(error: &object_store::Error) -> bool {
         let text = error.to_string();
         let status = text.split_once("status code: ").map_or("", |(_, status)| status);
@@ -58,11 +58,11 @@ impl Failure {
 }
 
 pub struct Requests {
-    /// How long a request may show no progress.
+    /// How long an S3 request may make no progress before it times out.
     silence: Duration,
     rate: &'static AtomicU64,
-    /// A store that has never answered is probably misconfigured, so its failures are reported
-    /// without retries.
+    /// Whether the store has ever answered a request. If not, it is probably misconfigured, so its
+    /// failures are reported without retries.
     has_answered: AtomicBool,
     begun: AtomicU64,
     /// The requests in flight, each with its last failure.
@@ -84,7 +84,8 @@ impl Requests {
         }
     }
 
-    /// Applies the timeout to a request that transfers `bytes` without visible progress.
+    /// Runs a request that transfers `bytes` and reports no progress while it runs. Its timeout is
+    /// `silence` plus the expected transfer time.
     pub async fn limit<T>(
         &self,
         bytes: u64,
@@ -130,7 +131,8 @@ impl Requests {
                 let done = self.limit(bytes, request).await.and_then(|done| done);
                 let millis = runtime::clock::counter_nanos().abs_diff(begun) / 1_000_000;
                 let rate = match &done {
-                    // Expect half of the measured rate, which leaves room for a concurrent upload.
+                    // After a successful upload, expect half of the measured rate for the next one,
+                    // which leaves room for a concurrent upload.
                     Ok(_) => Some(bytes * 1_000 / millis.max(1) / 2),
                     Err(Failure::Timeout(_)) => Some(self.rate.load(Ordering::Relaxed) / 4),
                     Err(Failure::Conflict | Failure::Store(_)) => None,
@@ -174,7 +176,8 @@ impl Requests {
                 break Err(failure);
             }
             metrics::counter!("quorate_backup_retries_total").increment(1);
-            // One conflict is normal, and is not reported as a failure.
+            // A 409 Conflict on the first attempt is normal, so it is not shown as a failure in the
+            // backup status.
             if attempts > 1 || !matches!(failure, Failure::Conflict) {
                 self.running.lock().insert(id, Some(super::bucket::describe(&failure)));
             }

@@ -1,4 +1,5 @@
-//! Requests to an S3 server that throttles, reports conflicts, is slow or falls silent.
+//! Tests of the S3 client against a mock server that throttles, reports conflicts, is slow or stops
+//! responding.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -21,7 +22,7 @@ const BODY: &[u8] = b"0123456789abcdefghij";
 #[derive(Clone, Copy)]
 enum Reply {
     Status(u16),
-    /// Sends the body slowly, over twice the client's timeout.
+    /// The mock server sends the response body so slowly that it takes twice the client's timeout.
     Trickle,
     Silence,
 }
@@ -30,7 +31,7 @@ struct Server {
     bucket: Bucket,
     /// The replies to requests other than HEAD, in order. Later requests succeed.
     script: Vec<Reply>,
-    /// The client's activity during each of those requests.
+    /// What the client's `activity()` reported during each request other than HEAD.
     seen: Mutex<Vec<Activity>>,
 }
 
@@ -43,7 +44,7 @@ impl Server {
         let builder = AmazonS3Builder::new()
             .with_access_key_id("key")
             .with_secret_access_key("secret")
-            // Overrides a proxy in the environment.
+            // Name the mock server as the proxy, so that a proxy from the environment is not used.
             .with_proxy_url(&endpoint)
             .with_config(
                 Setting::Client(ClientConfigKey::Timeout),

@@ -32,7 +32,8 @@ impl JournalHeads {
         }
     }
 
-    /// A hash that is the same in every release; `None` if heads are not recorded.
+    /// A hash of the journals' last commit timestamps, computed the same way in every release.
+    /// `None` if those timestamps are not recorded.
     pub fn digest(&self) -> Option<u64> {
         let mut hasher = Xxh3::new();
         self.0.values().for_each(|head| hasher.update(&head.0.to_le_bytes()));
@@ -46,16 +47,18 @@ impl FromIterator<(JournalId, Timestamp)> for JournalHeads {
     }
 }
 
-/// A consistent cut of the stream. It means the same on every node of a cluster.
+/// A consistent cut of the commit stream across all journals. It identifies the same commits on
+/// every node of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StreamPosition {
     pub watermark: Timestamp,
     /// For each journal, the position to continue reading after. All commits in the entries up to
     /// that position are at or before `watermark`.
     pub positions: Positions,
-    /// The last commit that the consumer has seen.
+    /// The last commit that the stream's reader (the archive or a standby) has received.
     pub last_commit: Option<(TransactionId, Timestamp)>,
-    /// The heads at the watermark, which identify the position's history; see [`crate::history`].
+    /// The timestamp of each journal's last commit as of `watermark`. These identify the history
+    /// that the position belongs to; see [`crate::history`].
     pub heads: JournalHeads,
 }
 
@@ -68,9 +71,10 @@ struct JsonPosition {
     heads: JournalHeads,
 }
 
-/// The last field of a `StreamPosition` in its postcard encoding. Positions are stored inside other
-/// types, so the heads could not be appended as an optional trailing field and are a new variant
-/// instead. The first two variants encode like the `Option` that cluster version 2 stores here.
+/// The last field of a `StreamPosition` in its postcard encoding. The first two variants encode
+/// like the `Option` that cluster version 2 stores here. The journals' last commit timestamps
+/// (heads) are in a third variant: they could not be added as an optional trailing field, because
+/// positions are stored inside other types.
 #[derive(Serialize, Deserialize)]
 enum PostcardCommits {
     None,
@@ -133,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn position_without_heads_has_the_version_2_encodings() {
+    fn stream_position_without_journal_heads_encodes_as_in_cluster_version_2() {
         for position in samples(&JournalHeads::default()) {
             let StreamPosition { watermark, positions, last_commit, .. } = position.clone();
             let old = Version2 { watermark, positions, last_commit };
@@ -143,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn position_round_trips_with_and_without_heads() {
+    fn stream_position_round_trips_with_and_without_journal_heads() {
         let heads = [(JournalId(0), Timestamp(300)), (JournalId(1), Timestamp::ZERO)];
         for heads in [JournalHeads::default(), JournalHeads::from_iter(heads)] {
             let sent = samples(&heads);

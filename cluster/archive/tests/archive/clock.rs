@@ -1,4 +1,4 @@
-//! Expiry and the displayed window while the wall clock is wrong.
+//! Tests of expiry, and of the displayed restorable time range, while the wall clock is wrong.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const STEP: u64 = 600;
 const MONTH: u64 = 30 * 86_400;
 const RETENTION: Duration = Duration::from_secs(12 * STEP);
 
-/// Times are in seconds.
+/// A simulated node that runs an archiver. Its times are in seconds.
 struct Node {
     database: Database,
     archiver: Archiver,
@@ -37,7 +37,8 @@ impl Node {
         node
     }
 
-    /// Advances timestamps by `shown` seconds and the monotonic clock by `elapsed`.
+    /// Advances the commit timestamps by `shown` seconds and the monotonic clock by `elapsed`
+    /// seconds, and runs the archiver.
     fn tick(&mut self, shown: u64, elapsed: u64) {
         let shape = ClusterShape { version: self.version, ..ClusterShape::default() };
         self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
@@ -129,7 +130,7 @@ fn backward_clock_jump_neither_expires_nor_hides_data() {
 }
 
 #[test]
-fn expiry_keeps_up_with_a_cluster_that_stops_often() {
+fn backup_expiry_keeps_up_with_a_cluster_that_stops_often() {
     let mut node = Node::new(ClusterVersion::V3);
     for _ in 0..12 {
         node.restart();

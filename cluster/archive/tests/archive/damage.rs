@@ -42,7 +42,8 @@ struct Sample {
     random: StdRng,
     store: Arc<TestStore>,
     version: ClusterVersion,
-    /// Times, named snapshots and `latest`, with their timestamps.
+    /// The restore targets to test (times, named snapshots and `latest`), each with the timestamp
+    /// that it should resolve to.
     targets: Vec<(Target, Timestamp)>,
 }
 
@@ -73,7 +74,8 @@ impl Sample {
         }
         Scrubber::default().run(archive).expect("checks");
         archive.protect_end().expect("committed");
-        // Version 2 cannot tell a deleted last edit from one that was never made.
+        // At cluster version 2, the deletion of the last manifest edit cannot be detected. So end
+        // with an edit that changes nothing.
         if version == ClusterVersion::V2 {
             archive.unpin("padding").expect("committed");
         }
@@ -82,8 +84,8 @@ impl Sample {
         Sample { database, random, store, version, targets }
     }
 
-    /// Every pair of an object and a way to corrupt it. The header is left out at version 2, which
-    /// has no copy of it, so that nothing could be read.
+    /// Lists every combination of a stored object and a way to corrupt it. At cluster version 2 the
+    /// header is left out: it has no second copy there, so nothing could be read without it.
     fn corruptions(&self) -> Vec<(String, Corruption)> {
         let objects = self.store.objects.lock();
         let has_copy = self.version == ClusterVersion::V3;
@@ -275,7 +277,7 @@ fn new_archiver_continues_after_a_lost_edit_and_keeps_restorable_times() {
 }
 
 #[test]
-fn temporary_clone_needs_no_pin_while_an_edit_is_lost() {
+fn temporary_clone_opens_without_a_pin_after_a_manifest_edit_is_lost() {
     let sample = Sample::new(ClusterVersion::V3);
     let last_edit =
         sample.store.objects.lock().keys().filter(|name| name.starts_with("edits/")).max().cloned();

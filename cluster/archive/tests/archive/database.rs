@@ -27,7 +27,7 @@ pub const START: Timestamp = Timestamp(1_800_000_000 * SECOND);
 pub const KEYS: u8 = 40;
 const JOURNALS: usize = 3;
 
-/// Each row is two counters.
+/// The test's model of the database: each row has a one-byte key and two counters.
 pub type State = BTreeMap<u8, [i64; 2]>;
 pub type Pairs = Vec<(Bytes, Bytes)>;
 
@@ -66,7 +66,7 @@ pub fn read_engine(engine: Arc<dyn KvEngine>) -> Pairs {
     scan(&storage, Bytes::new(), Bytes::from_static(&[255]), Direction::Ascending)
 }
 
-/// Ships and maintains until nothing is left to do.
+/// Runs the archiver until it has archived all commits and has no maintenance job left.
 pub fn settle(archiver: &Archiver, retention: Duration) -> Result<()> {
     while archiver.ship()? {}
     let manifest = archiver.archive().manifest();
@@ -140,7 +140,8 @@ impl Database {
         database
     }
 
-    /// The database as a copy of its data directory would start.
+    /// Returns the database that a node would start with on a copy of this database's data
+    /// directory.
     pub fn copy(&self) -> Database {
         let (engine, mut copy) = (Arc::new(MemoryEngine::new()), self.storage.copy_out());
         while let Some(chunk) = copy.next_chunk(1 << 20).expect("reads") {
@@ -159,8 +160,8 @@ impl Database {
         database
     }
 
-    /// Copies the undelivered commits of one journal from `original`, and sets the clock to that of
-    /// `original`.
+    /// Copies from `original` the commits of one journal that are not yet appended and applied, and
+    /// sets the clock to that of `original`.
     pub fn copy_pending(&mut self, original: &Database, journal: usize) {
         self.pending[journal].clone_from(&original.pending[journal]);
         self.now = original.now;
@@ -191,7 +192,8 @@ impl Database {
         )
     }
 
-    /// Commits at `now` without updating the model.
+    /// Commits the writes to a journal at `now`, without updating the test's model of the expected
+    /// rows.
     pub fn commit(&mut self, journal: usize, writes: Vec<DecidedWrite>, row_deltas: Vec<RowDelta>) {
         let (id, tau_start, tau_commit) =
             (TransactionId(Uuid::new_v4()), self.now.previous(), self.now);
@@ -261,8 +263,8 @@ impl Database {
         self.storage.collect(u64::MAX).expect("collected");
     }
 
-    /// Random commits during `seconds`. Some are increments of one row by all journals at the same
-    /// timestamp.
+    /// Makes `commits` random commits within `seconds` of simulated time. Some of them increment
+    /// one row from all journals at the same timestamp.
     pub fn work(&mut self, random: &mut StdRng, commits: u64, seconds: u64) {
         let end = self.now.plus_nanos(seconds * SECOND);
         for _ in 0..commits {

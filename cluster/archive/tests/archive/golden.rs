@@ -43,7 +43,8 @@ fn write(location: &Location, key: Option<Key>) -> archive::Result<()> {
         settle(&archiver, DAY)
     })?;
     archiver.archive().create_snapshot("golden", START.plus_nanos(12 * SECOND))?;
-    // One archive is read from a checkpoint, the other from edits.
+    // Pad only the unencrypted archive with edits until it has a manifest checkpoint. One golden
+    // archive is then read from a checkpoint, and the other from edits alone.
     if database.key.is_none() {
         (0..22).try_for_each(|_| archiver.archive().unpin("padding"))?;
     }

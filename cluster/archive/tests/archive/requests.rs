@@ -12,7 +12,7 @@ use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;
 
 #[test]
-fn job_failure_is_reported_until_a_job_succeeds() {
+fn archive_maintenance_failure_is_reported_until_a_job_succeeds() {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     database.work(&mut StdRng::seed_from_u64(1), 20, 1);
     let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
@@ -34,7 +34,8 @@ fn tip(archiver: &Archiver) -> Timestamp {
     archiver.archive().manifest().tip().expect("a tip").watermark
 }
 
-/// An archive on a metered store, three seconds after the last commit.
+/// Builds an archive on a store that charges for requests, and advances it to three seconds after
+/// the last commit.
 fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     *store.is_metered.lock() = true;
@@ -80,7 +81,7 @@ fn idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
 }
 
 #[test]
-fn idle_archiver_detects_a_missing_file_and_a_successor() {
+fn idle_archiver_detects_a_missing_file_and_its_own_replacement() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let mut scrubber = Scrubber::default();
     assert_eq!(scrubber.run(archiver.archive()), Ok(Duration::from_secs(60)));
@@ -97,7 +98,7 @@ fn idle_archiver_detects_a_missing_file_and_a_successor() {
 }
 
 #[test]
-fn idle_time_is_archived_before_a_clock_change_and_at_version_2() {
+fn idle_archive_is_extended_before_a_clock_change_and_always_at_cluster_version_2() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

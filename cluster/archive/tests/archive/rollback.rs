@@ -1,5 +1,5 @@
-//! The archiver of a cluster whose data directory is copied, rolled back and wiped at random.
-//! `SEED=N` replays one run.
+//! Randomized test of the archiver while the cluster's data directory is copied, rolled back and
+//! wiped. `SEED=N` replays the test with one seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,8 +51,8 @@ fn simulate(seed: u64) -> usize {
                     1 => copies.choose(random).expect("at least one").copy(),
                     _ => copies.last().expect("at least one").copy(),
                 };
-                // In half of the rollbacks the clock keeps its time. In the others it goes back
-                // with the data.
+                // In half of the rollbacks of the data directory, the clock keeps its current time.
+                // In the others, the clock is rolled back together with the data.
                 if random.random() {
                     database.now = database.now.max(now);
                 }
@@ -91,7 +91,8 @@ fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
     }
 }
 
-/// The archive starts at version 2, so its tip gets heads only with the upgrade.
+/// The archive starts at cluster version 2, so it records each journal's last commit timestamp only
+/// after the upgrade below.
 #[test]
 fn rollback_that_keeps_the_last_commit_but_loses_an_earlier_one_is_refused() {
     let random = &mut StdRng::seed_from_u64(1);

@@ -30,7 +30,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Backup is turned on when there are rows already.
+    /// Creates a database that already has rows, and then starts archiving it.
     fn new() -> Fixture {
         let (mut database, mut random) = (Database::empty(), StdRng::seed_from_u64(1));
         database.work(&mut random, 100, 1);
@@ -93,8 +93,8 @@ fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
         [(1, 1, 0), (2, 1, 0), (3, 2, 1), (4, 1, 0), (4, 1, 1), (4, 2, 2), (5, 1, 0), (8, 1, 0)]
             .map(row)
             .to_vec();
-    // A key too long for the disk engine's ordinary area, and rows committed ahead of their
-    // descriptor.
+    // Two more kinds of rows must be archived: one whose key is so long that the disk engine stores
+    // it separately, and one of a table whose catalog descriptor is not committed yet.
     kept.extend([[&key(1)[..], &[1; 70_000]].concat().into(), row((3_000, 1, 0))]);
     let dropped = [
         (4, 1, 2),
@@ -126,7 +126,7 @@ fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
 }
 
 #[test]
-fn unwanted_tables_are_skipped_whatever_their_size() {
+fn restore_skips_unselected_tables_whatever_their_size() {
     let sizes = [(1, 2), (2_000, 3), (2_001, 2), (2_002, 10_100), (2_003, 2), (2_004, 1)];
     let keys = |(table, rows): (u32, u32)| {
         (0..rows).map(move |row| Bytes::from([table, row].map(u32::to_be_bytes).concat()))
@@ -167,7 +167,7 @@ fn trimmed_journals_leave_a_recorded_gap_and_a_new_snapshot() {
 }
 
 #[test]
-fn idle_cluster_extends_its_window_without_growing_the_archive() {
+fn idle_cluster_extends_its_restorable_range_without_growing_the_archive() {
     let mut fixture = Fixture::new();
     let before = fixture.store.bytes("layers");
     fixture.run(500, 0, 3);
@@ -178,7 +178,7 @@ fn idle_cluster_extends_its_window_without_growing_the_archive() {
 }
 
 #[test]
-fn other_clusters_copies_and_wrong_keys_are_refused() {
+fn archive_refuses_other_clusters_copied_clusters_and_wrong_keys() {
     let mut fixture = Fixture::new();
     let mut other = Database::empty();
     other.work(&mut fixture.random, 5, 100);
@@ -265,7 +265,7 @@ fn stalled_archiver_cannot_corrupt_its_successors_archive() {
 }
 
 #[test]
-fn pin_racing_with_expiry_keeps_its_data_or_is_refused() {
+fn archive_pin_racing_with_expiry_keeps_its_data_or_is_refused() {
     for requests in 0..2 {
         let mut fixture = Fixture::new();
         let (archive, at, store) = (fixture.open(), fixture.database.now, fixture.store.clone());

@@ -1,4 +1,5 @@
-//! Forty days of a cluster and its clones, with crashes, rival archivers, outages and retention.
+//! Simulates forty days of backups of a cluster and its clones, with crashes, competing archivers,
+//! store outages and expiry.
 //!
 //! `ARCHIVE_SEEDS=100` runs more seeds, `SEED=N` replays one.
 
@@ -29,7 +30,7 @@ struct Cluster {
     /// All archivers so far, oldest first. The older ones may not know yet that they were replaced.
     archivers: Vec<Arc<Archiver>>,
     retention: Duration,
-    /// How often the journals were trimmed past the archive's tip.
+    /// How many times the journals were trimmed of entries that had not been archived yet.
     overflows: usize,
     snapshots: Vec<(String, Timestamp)>,
     /// For a clone: the archive that it was cloned from, and the name of its pin there.
@@ -152,8 +153,8 @@ impl Cluster {
         expected.reverse();
         assert_eq!(scan(storage, start, end, Direction::Descending), expected);
         if let Some((base, name)) = &self.base {
-            // Open the base again, because the running clone may have cached a layer that was
-            // wrongly deleted.
+            // Open the clone's source archive afresh, because the running clone may have cached a
+            // layer that was wrongly deleted.
             base.refresh().expect("reads");
             open_clone(base, name, Arc::new(MemoryEngine::new())).expect("the base is complete");
         }

@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 pub enum Fault {
     Lost,
     Unacknowledged,
-    /// The request takes effect at [`TestStore::deliver_delayed`].
+    /// The request is held back, and takes effect only when the test calls
+    /// [`TestStore::deliver_delayed`].
     Delayed,
 }
 

@@ -1,5 +1,5 @@
-//! The recovery that lets the copy of one member run as a single-node cluster, for `quorate cluster
-//! detach`.
+//! The recovery behind `quorate cluster detach`, which turns a copy of one member's data directory
+//! into a single-node cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -66,8 +66,9 @@ impl DetachRecovery {
         Ok(Some(DetachRecovery { record, complete_until: cut, later_commits }))
     }
 
-    /// The directory must already have its own cluster id. Otherwise the node would tell the
-    /// original's members that they were removed.
+    /// Stores the recovery, so that the next start runs it. The directory must already have its own
+    /// cluster id; otherwise the node would tell the original cluster's members that they were
+    /// removed.
     pub fn store(&self, directory: &Path) -> Result<(), Exit> {
         self.record.write(directory)
     }

@@ -18,7 +18,7 @@ use transport::{Caller, Service};
 
 use super::{call, to_json};
 
-/// The plan as the operator sees it.
+/// The plan of a quorum recovery, in the form that is shown to the operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Preview {
     pub lost: BTreeSet<u32>,
@@ -31,12 +31,12 @@ pub struct Preview {
 pub struct DataLoss {
     /// Every commit up to this time is kept.
     pub complete_until: WallTime,
-    /// The commits after that time that the survivors have.
+    /// The number of commits after `complete_until` that the surviving nodes have.
     pub later_commits: u64,
     pub journals: Vec<JournalSource>,
 }
 
-/// The log from which a journal continues.
+/// The surviving node whose log a journal continues from after the recovery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JournalSource {
     pub journal: u32,
@@ -47,7 +47,7 @@ pub struct JournalSource {
 #[derive(Clone, Serialize, Deserialize)]
 struct PreviewRequest {
     lost: BTreeSet<u32>,
-    /// Commits after this timestamp are counted.
+    /// The node reports how many of its commits are after this timestamp.
     above: Timestamp,
 }
 
@@ -151,7 +151,8 @@ fn has_quorum() -> String {
         .to_owned()
 }
 
-/// Fails with the reason if the recovery is not possible.
+/// Computes what a recovery without the `lost` nodes would do, without changing anything. Fails
+/// with the reason if the recovery is not possible.
 pub async fn preview(member: &Arc<Member>, lost: &BTreeSet<u32>) -> Result<Preview, String> {
     check_unreachable(member, lost)?;
     let membership = member.membership();
@@ -210,7 +211,8 @@ fn check(
     let surveys: BTreeMap<u32, Survey> =
         all.iter().map(|(node, one)| (*node, one.survey.clone())).collect();
     let plan = Plan::new(&surveys);
-    // The most advanced log has the latest configuration.
+    // Refuse the recovery if every journal still has a majority of its voters. Ask the node with
+    // the most advanced log, because it has the latest Raft configuration.
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }

@@ -16,9 +16,10 @@ use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node abandons a cluster that it created by mistake only within this time of its start. The
-/// members of the old cluster notice the mistake much sooner, so a cluster that has run for longer
-/// was probably created on purpose.
+/// A node that learns that it created a new cluster by mistake, instead of rejoining its old one,
+/// abandons the new cluster only within this time of its start. The members of the old cluster
+/// notice the mistake much sooner, so a cluster that has run for longer was probably created on
+/// purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The parts of a running node that are needed to detect that it must rejoin.
@@ -29,7 +30,8 @@ pub struct Monitor<'a> {
     pub rpc: &'a transport::Services,
     pub transport: &'a TransportConfig,
     pub is_standby: Box<dyn Fn() -> bool + 'a>,
-    /// Rejects all client writes from now on. Returns false if one may already have committed.
+    /// A callback that makes the node reject all client writes from now on. It returns false if a
+    /// client write may already have committed.
     pub forbid_client_writes: Box<dyn Fn() -> bool + 'a>,
 }
 
@@ -54,8 +56,8 @@ impl Monitor<'_> {
         {
             return exit;
         }
-        // Stop answering these requests, so that another corrupt node does not discard its data in
-        // reliance on this node's log.
+        // Stop answering recovery and replacement requests. Otherwise another corrupt node could
+        // discard its data on the assumption that this node's log is intact.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
         // Stop the journals first. The other nodes must elect new leaders before they can answer
@@ -124,8 +126,9 @@ impl Monitor<'_> {
                 claim.cluster_id
             );
             let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
-            // A new standby cluster may legitimately reuse the address of a dead node of its
-            // primary, so it ignores claims from a primary.
+            // Ignore a claim on this node's address if this node was created as a standby and the
+            // claim comes from a primary. A new standby cluster may legitimately reuse the address
+            // of a dead node of its primary.
             let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
             if is_new
                 && has_same_role
@@ -152,8 +155,9 @@ impl Monitor<'_> {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
-            // A copied directory sends no claims. It runs under another cluster id, so it would
-            // claim the addresses of the original cluster's nodes.
+            // A node that runs on a copied directory sends no `Claim`. It runs under another
+            // cluster id, so it would treat the original cluster's nodes as foreign and claim their
+            // addresses.
             let is_original = self.directory.provenance == Provenance::Original;
             for absent in
                 nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))

@@ -31,24 +31,28 @@ use super::peer::{
     Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLEW_PPM, Source, drift,
 };
 
-/// How long a successful probe allows a node to serve fresh reads.
+/// For how long after a successful clock probe a node may rely on its clock bounds to serve
+/// up-to-date reads.
 const LEASE: i64 = 5 * SECOND;
-/// How long a silent node is still taken into account.
+/// For how long after its last answered probe a peer's clock still counts in the estimate of
+/// cluster time.
 const PEER_EXPIRY: i64 = 7 * SECOND;
 /// Wall clocks that differ by more than this, beyond their error bounds, contradict each other.
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
-/// A clock this far behind the wall clocks steps instead of slewing.
+/// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
+/// slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// A clock this far behind another node's steps instead of slewing. Steps must be large enough for
-/// others to notice.
+/// If this node's clock is this far behind another node's, it steps forward instead of slewing. A
+/// step must be large enough for the other nodes to notice it.
 const PEER_STEP: i64 = 20 * MILLISECOND;
-/// A clock within this distance of the wall clocks is not adjusted.
+/// This node's clock is not slewed towards the wall clocks while it is within this distance of
+/// them.
 const DEAD_BAND: i64 = MILLISECOND / 20;
 /// The kernel's clock error bound is used only if probing the peers gives an uncertainty above
 /// this, as it does between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
-/// SQL subtracts the offset between cluster time and the wall clocks. That offset is updated only
-/// when it has changed by more than this.
+/// SQL's time of day is cluster time minus its offset from the wall clocks. That offset is updated
+/// only when it has changed by more than this.
 const TIME_OF_DAY_STEP: i64 = 10 * MILLISECOND;
 /// With correct clocks, a timestamp in a journal (such as a ceiling) is at most this far ahead of
 /// the present.
@@ -65,7 +69,7 @@ pub struct Local {
     pub kernel_error: Option<i64>,
 }
 
-/// A peer's report, relative to our counter.
+/// A peer's clock report, converted to offsets from this node's hardware time counter.
 struct Observed {
     votes: bool,
     sent: i64,
@@ -90,8 +94,9 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// `declared_error` is `--max-clock-offset`. Until the clock is set it has the offset
-    /// `initial`, which must not be ahead of cluster time.
+    /// Creates an estimator. `declared_error` is the value of `--max-clock-offset`. Until the clock
+    /// is first set, its offset from the hardware counter is `initial`, which must not put it ahead
+    /// of cluster time.
     pub fn new(
         node: u32,
         is_loopback: bool,
@@ -110,7 +115,8 @@ impl Estimator {
         }
     }
 
-    /// Sets the clock, as when a single node gets its first peer.
+    /// Sets this node's clock to `offset` from the hardware counter, for example when a single node
+    /// gets its first peer.
     pub fn set(&mut self, offset: i64) {
         (self.clock, self.source) = (offset, Source::Measured);
     }
@@ -150,7 +156,8 @@ impl Estimator {
         self.peers.get(&node)
     }
 
-    /// False while the node waits for peers to respond, or to complete a clock step.
+    /// Whether the estimate of cluster time is stable. False while the node waits for peers to
+    /// respond, or for them to complete a forward step of the clock.
     pub fn is_settled(&self) -> bool {
         self.is_settled
     }
@@ -174,7 +181,8 @@ impl Estimator {
         peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
         let mut bounds = own;
-        // Nodes that trust their wall clocks need not wait for each other.
+        // If this node takes its time from a trusted wall clock, skip the peers that do so too:
+        // such nodes need not wait for each other.
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
@@ -290,20 +298,23 @@ impl Estimator {
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        // The fallback without a majority. This clock may be up to `PEER_STEP` ahead of the peers'
-        // clocks, because they do not step for a smaller difference.
+        // The bounds to use if no majority has answered. This node's clock may be up to `PEER_STEP`
+        // ahead of the peers' clocks, because they do not step forward for a smaller difference.
         let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
         (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
     }
 
     fn slew(&mut self, now: i64, median: Bounds, walls: Bounds) {
-        // Limit the correction towards the wall clocks first, so that agreement between nodes takes
-        // priority.
+        // Slew towards the median of the nodes' clocks, plus a correction (`pull`) towards the wall
+        // clocks. The correction is clamped separately, so that agreement between the nodes takes
+        // priority over agreement with the wall clocks.
         let limit = drift((now - self.calibration.at).min(SECOND), SLEW_PPM);
         let middle = median.middle();
         let pull = middle.clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND) - middle;
         self.clock += (middle + pull.clamp(-limit, limit) - self.clock).clamp(-limit, limit);
-        // Moving towards the median without crossing it changes no other node's bounds.
+        // If this node's clock is outside the median's bounds by at most `PEER_STEP`, jump towards
+        // them. That is safe, because moving towards the median without crossing it changes no
+        // other node's bounds.
         let nearest = self.clock.clamp(median.low - limit, median.high + limit);
         if (nearest - self.clock).abs() <= PEER_STEP {
             self.clock = nearest;
@@ -321,15 +332,17 @@ impl Estimator {
             .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
     }
 
-    /// Returns bounds that agree with every peer that trusts its wall clock, and the time of the
-    /// latest probe of such a peer.
+    /// Computes this node's clock bounds from the peers that have a trusted wall clock, so that the
+    /// bounds agree with all of those peers. Also returns when the latest probe of such a peer was
+    /// sent.
     fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
         let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;
         let mut high = trusted().map(|peer| peer.latest.high).min()?;
         if low > high {
-            // The trusted peers contradict each other. Use bounds that span the gap between them,
-            // so that this node's reads still miss no acknowledged commit.
+            // The peers with trusted wall clocks report bounds that do not overlap. Use bounds that
+            // span the gap between them, so that this node's reads still miss no acknowledged
+            // commit.
             low = trusted().map(|peer| peer.latest.low).min()?;
             high = trusted().map(|peer| peer.earliest.high).max()?;
         }
@@ -348,10 +361,12 @@ impl Estimator {
         }
     }
 
-    /// Returns the nodes whose wall clocks contradict this node's `--max-clock-offset`, each with
-    /// how far its wall clock is ahead of ours. They count only if they agree with each other and
-    /// outnumber the nodes that agree with this one, so the nodes cannot all outvote each other. A
-    /// starting node passes zero for `own_votes`, so that running nodes win a tie.
+    /// Checks whether the peers' wall clocks disprove this node's `--max-clock-offset`. If so,
+    /// returns the contradicting nodes, each with how far its wall clock is ahead of this node's.
+    ///
+    /// Those nodes count only if they agree with each other and outnumber the nodes that agree with
+    /// this one, so that two groups cannot both be declared wrong. `own_votes` is how much this
+    /// node itself counts: a starting node passes zero, so that running nodes win a tie.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

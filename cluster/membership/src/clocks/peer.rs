@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 pub const MILLISECOND: i64 = 1_000_000;
 pub const SECOND: i64 = 1_000 * MILLISECOND;
-/// The counters of two machines are assumed to differ in rate by no more than this.
+/// The largest assumed difference between the rates of two machines' hardware time counters, in
+/// parts per million.
 pub const OSCILLATOR_PPM: i64 = 300;
-/// A node steers its clock no faster than this.
+/// The maximum rate at which a node slews its clock, in parts per million.
 pub const SLEW_PPM: i64 = 200;
 
 pub fn drift(elapsed: i64, ppm: i64) -> i64 {
@@ -48,10 +49,10 @@ impl Bounds {
         (low <= high).then_some(Bounds { low, high })
     }
 
-    /// Returns bounds whose `low` is the highest value that `count` of the intervals lie entirely
-    /// at or above, and whose `high` is the lowest value that `count` of them lie entirely at or
-    /// below. If `count` is a majority, the result contains the median. `None` if there are fewer
-    /// than `count` intervals.
+    /// Computes the bounds that at least `count` of the intervals in `all` support: `count`
+    /// intervals lie entirely at or above the result's `low`, and `count` lie entirely at or below
+    /// its `high`. The tightest such bounds are returned, or `None` if there are fewer than `count`
+    /// intervals. If `count` is a majority, the result contains the median.
     pub fn of_quorum(all: &[Bounds], count: usize) -> Option<Bounds> {
         let (mut lows, mut highs): (Vec<_>, Vec<_>) =
             all.iter().map(|one| (one.low, one.high)).unzip();
@@ -66,16 +67,18 @@ impl Bounds {
 pub enum Source {
     /// The node has started and does not know cluster time yet.
     Unset,
-    /// Probes of other nodes.
+    /// The node takes its time from clock probes of other nodes.
     Measured,
-    /// Its wall clock, within a bound from the operator or the kernel.
+    /// The node takes its time from its own wall clock, whose error bound comes from the operator
+    /// or the kernel.
     Wall,
     /// Like `Wall`, but for a node that runs a binary of cluster version 1. Such a node reports its
     /// raw wall clock, even after a clock jump that its timestamps have not followed.
     LegacyWall,
 }
 
-/// A node's answer to a probe. Offsets are relative to that node's counter.
+/// A node's answer to a clock probe. Each clock value in it is an offset from that node's hardware
+/// time counter.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Report {
     pub counter: i64,
@@ -85,9 +88,10 @@ pub struct Report {
     /// The error bound of `wall` that the operator declared, or zero.
     pub wall_error: i64,
     pub source: Source,
-    /// The node's own clock: one input to the median.
+    /// The reading of the reporting node's own clock. Cluster time is the median of the voters'
+    /// clocks.
     pub clock: i64,
-    /// The node's `earliest` and `latest`.
+    /// The reporting node's lower and upper bounds on cluster time (`earliest` and `latest`).
     pub bounds: Bounds,
 }
 
@@ -102,21 +106,23 @@ impl Report {
     }
 }
 
-/// The latest report of a node, and how its counter relates to ours.
+/// A peer's latest clock report, and how the peer's hardware time counter relates to this node's.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer {
     pub report: Report,
-    /// Our counter when the probe was sent.
+    /// This node's hardware time counter when the probe was sent.
     pub sent: i64,
-    /// Both nodes run on one machine and share a counter, so network delay does not matter.
+    /// Whether both nodes run on one machine and so read the same hardware time counter. Network
+    /// delay then adds no uncertainty.
     pub shares_counter: bool,
-    /// The peer's counter minus ours.
+    /// The peer's hardware time counter minus this node's.
     counter_offset: Bounds,
 }
 
 impl Peer {
-    /// The report was created at some point during `round_trip`. Earlier probes narrow the
-    /// estimate, so one slow response does not widen it.
+    /// Estimates a peer's clock from `report`, which the peer created at some point during the
+    /// probe's `round_trip`. The estimate from `earlier` probes narrows the result, so one slow
+    /// response does not widen it.
     pub fn new(
         report: Report,
         round_trip: Bounds,
@@ -140,7 +146,8 @@ impl Peer {
         }
     }
 
-    /// Bounds on an offset from the report, relative to our counter at `now`.
+    /// Converts `offset`, a clock offset relative to the peer's hardware counter, to bounds
+    /// relative to this node's counter at `now`.
     pub fn translate(&self, offset: i64, now: i64) -> Bounds {
         if self.shares_counter {
             return Bounds::exact(offset);

@@ -20,14 +20,16 @@ const WAN: i64 = 30 * MILLISECOND;
 
 #[derive(Clone, Copy)]
 enum Daemon {
-    /// systemd-timesyncd: the clock is up to 0.4 s off after each poll, yet `maxerror` is reset to
-    /// zero.
+    /// Models systemd-timesyncd: the clock is up to 0.4 s off after each poll, yet the kernel's
+    /// error bound (`maxerror`) is reset to zero.
     Timesyncd,
     /// chrony: the clock is correct, and so is the kernel's error bound.
     Chrony,
-    /// No bound: chrony without `rtcsync`, or a container that forbids `adjtimex`.
+    /// The kernel reports no error bound for the clock, as with chrony without `rtcsync`, or in a
+    /// container that forbids `adjtimex`.
     Unsynchronized,
-    /// The time server is unreachable: the clock drifts, and `maxerror` grows by 500 µs a second.
+    /// The time server is unreachable: the clock drifts, and the kernel's error bound (`maxerror`)
+    /// grows by 500 µs a second.
     Outage,
 }
 
@@ -57,14 +59,15 @@ impl Machine {
     }
 }
 
-/// Three voters and one other node.
+/// A simulated cluster of three voters and one non-voting node.
 struct World {
     machines: Vec<Machine>,
     random: StdRng,
     replay: String,
     now: i64,
     delay: i64,
-    /// The highest `earliest` of any synchronized node so far.
+    /// The highest lower clock bound (`earliest`) that any synchronized node has read so far. A
+    /// commit up to this time may have been acknowledged.
     acknowledged: u64,
 }
 
@@ -111,7 +114,8 @@ impl World {
         own.next_round = self.now + if own.estimator.is_settled() { pause } else { 0 };
     }
 
-    /// Checks at every tick that no node could miss a commit that another has acknowledged.
+    /// Runs the simulation for `duration`. At every tick, checks that no node's snapshot could miss
+    /// a commit that another node has acknowledged.
     fn run(&mut self, duration: i64) {
         for _ in 0..duration / TICK {
             self.now += TICK;
@@ -194,7 +198,7 @@ fn timesyncd_with_partitions_and_restarts_keeps_reads_fresh() {
 }
 
 #[test]
-fn uncertainty_stays_within_network_delay_without_ntp() {
+fn clock_uncertainty_stays_within_network_delay_without_ntp() {
     for delay in [LAN, WAN] {
         for mut world in worlds(Daemon::Outage, delay, [None; 4]).take(3) {
             world.run(HOUR);
@@ -204,7 +208,7 @@ fn uncertainty_stays_within_network_delay_without_ntp() {
 }
 
 #[test]
-fn cluster_time_follows_only_majority_jumps() {
+fn cluster_time_follows_a_wall_clock_jump_only_on_a_majority() {
     let declared = Some(5 * MILLISECOND);
     for declared in [[None; 4], [declared; 4], [None, declared, None, None]] {
         for mut world in worlds(Daemon::Unsynchronized, LAN, declared) {
@@ -220,7 +224,7 @@ fn cluster_time_follows_only_majority_jumps() {
 }
 
 #[test]
-fn kernel_bound_is_used_across_regions_unless_disproved() {
+fn kernel_clock_error_bound_is_used_across_regions_unless_disproved() {
     for mut world in worlds(Daemon::Chrony, WAN, [None; 4]) {
         world.assert_healthy(2 * MILLISECOND, 0);
         world.set_walls([-150 * MILLISECOND, 0, 0, 0]);
@@ -237,7 +241,7 @@ fn kernel_bound_is_used_across_regions_unless_disproved() {
 }
 
 #[test]
-fn only_agreeing_nodes_disprove_a_declared_bound() {
+fn only_nodes_with_agreeing_clocks_disprove_max_clock_offset() {
     for mut world in worlds(Daemon::Unsynchronized, LAN, [Some(MILLISECOND); 4]) {
         world.set_walls([HOUR, 0, 0, 0]);
         world.run(3 * SECOND);

@@ -20,7 +20,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 const MIN_CONCURRENCY: usize = 8;
-/// Arrivals have stopped after this long without activity. It is the timer's resolution.
+/// If no commit has arrived for this long, the batch stops waiting for more. The value equals the
+/// timer's resolution.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Batching is skipped if the last commit took this long. Such commits are waiting for the network,
 /// so their concurrency does not indicate load.
@@ -28,14 +29,16 @@ const SLOW_COMMIT: Duration = Duration::from_millis(15);
 
 #[derive(Default)]
 struct State {
-    /// Dropping a sender releases its commit.
+    /// One sender for each commit that waits in the current batch. Dropping the sender lets its
+    /// commit be submitted.
     waiting: Vec<oneshot::Sender<()>>,
     /// Commits that are waiting or in flight.
     committing: usize,
-    /// The peak of `committing` since a batch last timed out.
+    /// The number of commits at which a batch is full: the peak of `committing` since a batch last
+    /// timed out.
     batch_size: usize,
     last_latency: Duration,
-    /// A commit arrived or finished since the last poll.
+    /// Whether a commit has arrived or finished since the waiting batch last polled this state.
     has_activity: bool,
 }
 
@@ -67,7 +70,8 @@ impl CommitBatcher {
             !state.has_activity
         };
         let mut in_flight = InFlight { batcher: self, since: Instant::now() };
-        // The first waiter polls for the batch. The others poll only in case it is cancelled.
+        // The first waiting commit polls to decide when the batch is released. The other commits
+        // poll rarely, only in case the first one is cancelled.
         let pause = if is_first { POLL_INTERVAL } else { SLOW_COMMIT * 2 };
         while tokio::time::timeout(pause, &mut started).await.is_err() {
             let mut state = in_flight.batcher.0.lock();
@@ -101,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn full_batch_is_released_together_and_lone_commit_waits_once() {
+    async fn full_commit_batch_is_released_together_and_a_lone_commit_is_delayed_only_once() {
         let batcher = Arc::new(CommitBatcher(Mutex::new(State {
             batch_size: 2 * MIN_CONCURRENCY,
             ..State::default()

@@ -8,8 +8,8 @@ use storage::engine::long_keys::needs_overflow;
 /// Refuses a request with a key that is too long.
 ///
 /// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// whether a key exists. An existing oversized key has already stopped all such nodes, so it can
-/// always be deleted.
+/// returns whether a key exists. Deleting an existing oversized key is always allowed, because any
+/// node that cannot store such a key has already stopped when the key was written.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,
@@ -40,7 +40,8 @@ mod tests {
     #[test]
     fn key_is_accepted_only_if_every_node_can_store_it() {
         let (put, delete) = (Some(Bytes::new()), None);
-        // `History` escapes a zero byte as two bytes.
+        // The length limit applies to the key as storage encodes it (`History`), where each zero
+        // byte takes two bytes.
         for (key, value, has_old_nodes, is_stored, passes) in [
             (vec![1; 65_000], &put, true, false, true),
             (vec![0; 40_000], &put, false, false, true),

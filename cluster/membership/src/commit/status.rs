@@ -1,13 +1,14 @@
-//! The final status of a commit that was submitted, from its id alone.
+//! Determines the final status of a submitted commit from its transaction id alone.
 //!
-//! Storage lists every commit up to its watermark, so it answers for the time up to a *cutoff*,
-//! which is now. For the time after the cutoff every shard is asked as if the transaction's
-//! snapshot were the cutoff. A shard that has not committed it refuses it from then on, and so do
-//! its successors, whose floors lie above the cutoff. A commit is reported as unknown only when its
-//! snapshot is in the past, so the real snapshot is not after the cutoff.
+//! The lookup splits time at a *cutoff*, the current time. Storage lists every commit up to its
+//! watermark, so it answers for the time up to the cutoff. For the time after the cutoff, every
+//! shard is asked as if the transaction's snapshot were the cutoff. A shard that has not committed
+//! the transaction refuses it from then on, and so do the shard's later leaders, whose floors lie
+//! above the cutoff. The real snapshot is not after the cutoff, because a commit is reported as
+//! unknown only once its snapshot is in the past.
 //!
-//! Storage must be asked first: a shard does not know what its predecessors committed, and would
-//! record a wrong refusal.
+//! Storage must be asked first: a shard's leader does not know what earlier leaders committed, and
+//! would record a wrong refusal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use storage::Storage;
 
 use super::{AttemptIds, poll_outcome};
 
-/// The time in an id comes from the system clock, which may differ from commit timestamps by this
-/// much.
+/// The creation time in a transaction id comes from the system clock, which may differ from commit
+/// timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
 /// After a restore, storage resolves only the ids created at least this long after the restore
 /// point. The margin is small, so that the restored cluster can soon resolve its own commits.
@@ -41,13 +42,14 @@ fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool 
     (oldest..latest).contains(&Timestamp(created))
 }
 
-/// The commit timestamp, if one of the attempts was applied locally. The outer `None` means that
-/// storage cannot be read.
+/// Looks up the transaction ids in `attempts` in local storage, and returns the commit timestamp if
+/// one of them has committed. The outer `None` means that storage cannot be read.
 fn applied(storage: &Storage, attempts: &[TransactionId]) -> Option<Option<Timestamp>> {
     attempts.iter().find_map(|attempt| storage.outcome(*attempt).transpose()).transpose().ok()
 }
 
-/// `None` if the status cannot be determined now.
+/// Determines whether the transaction `id` has committed. Returns `None` if that cannot be
+/// determined now.
 pub async fn resolve(
     adjudicators: &Cluster,
     storage: &Arc<Storage>,

@@ -17,22 +17,24 @@ use storage::StorageProgress;
 
 use super::{DiskHealth, FreeSpace};
 
-/// The lowest stall limit.
+/// The lower bound on how long an I/O operation must take before the disk counts as stalled.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
-/// A wait of this many times the limit is a stall, whatever the peers report.
+/// An operation that takes this many times the stall limit counts as a stall, whatever the peers'
+/// disks report.
 const LIMITS_WITHOUT_COMPARISON: u32 = 5;
-/// A WAL write is slow if it takes at least the limit divided by this.
+/// A WAL write counts as slow if it takes at least the disk stall limit divided by this number.
 const SLOW_DIVISOR: u32 = 5;
 const SLOW_WRITES_MIN: u32 = 3;
-/// How many times longer than a peer a node must wait to count as worse.
+/// A node's disk counts as worse than a peer's only if its I/O waits are this many times longer.
 const WORSE_FACTOR: u32 = 4;
-/// How long a finished wait is remembered.
+/// How long the duration of a finished disk operation is remembered.
 const WINDOW: Duration = Duration::from_secs(10);
 /// How long a disk must be healthy again before leadership is moved back to its node.
 const PROBATION: Duration = Duration::from_secs(10);
-/// Waiting times are divided by these values for, in order: a WAL write, a storage batch, a storage
-/// flush and a segment allocation. The later operations move much more data, so they take longer
-/// even on a healthy disk.
+/// Before it is compared with the stall limit, an operation's duration is divided by one of these
+/// values. They apply, in order, to a WAL write, a storage batch, a storage flush and a WAL segment
+/// allocation. The later operations move much more data, so they take longer even on a healthy
+/// disk.
 const DIVISORS: [u32; 4] = [1, 2, 2, 5];
 const WAL: usize = 0;
 
@@ -40,8 +42,8 @@ const WAL: usize = 0;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
     pub health: DiskHealth,
-    /// The disk is sick or recently was. Also set while the node starts or stops, so that it is not
-    /// made leader.
+    /// Whether the disk is full, stalled or slow, or recently was. A node that reports this is not
+    /// made leader, so it is also set while the node starts or stops.
     pub is_on_probation: bool,
     /// The longest wait for the disk in the last ten seconds, including one that has not ended.
     pub longest_wait: Duration,
@@ -71,8 +73,8 @@ pub struct Detector {
     limit: Duration,
     now: Duration,
     pending: [Pending; DIVISORS.len()],
-    /// Recently finished waits. Only waits that were seen in at least two samples are kept, so
-    /// there is a bounded number of them within `WINDOW`.
+    /// The recently finished disk operations, with their durations. Only operations that were seen
+    /// pending in at least two samples are kept, which bounds their number within `WINDOW`.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,
@@ -81,7 +83,8 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// A minimum election timeout above the default stall limit raises that limit.
+    /// Creates a detector. An operation counts as stalled after `STALL_LIMIT` or
+    /// `min_election_timeout`, whichever is longer.
     pub fn new(min_election_timeout: Duration) -> Detector {
         Detector {
             limit: STALL_LIMIT.max(min_election_timeout),
@@ -95,7 +98,7 @@ impl Detector {
         }
     }
 
-    /// Takes the next sample, `elapsed` after the last.
+    /// Processes the next sample of the disk's state, taken `elapsed` after the previous one.
     pub fn observe(&mut self, sample: Sample, elapsed: Duration) {
         self.note_sickness();
         self.now += elapsed;
@@ -126,19 +129,21 @@ impl Detector {
         self.is_slow &= self.slow_write().is_some();
     }
 
-    /// Takes the longest waits that the peers have just reported.
+    /// Decides whether this disk is stalled or slow, by comparing its I/O waits with `peers`: the
+    /// longest wait that each peer has just reported.
     pub fn compare(&mut self, mut peers: Vec<Duration>) {
         self.note_sickness();
         peers.sort();
-        // The lower median, so that a second sick disk does not hide this one.
+        // Compare with the lower median of the peers' waits, so that a second bad disk in the
+        // cluster does not make this one look normal.
         let usual = peers.get(peers.len().saturating_sub(1) / 2);
         let is_worse = |own: Duration| usual.is_some_and(|usual| own / WORSE_FACTOR >= *usual);
         self.is_stalled |= self.needs_comparison() && is_worse(self.current_wait());
         self.is_slow = self.slow_write().is_some_and(is_worse);
     }
 
-    /// Whether a wait has reached the limit, and needs the peers' reports to be confirmed as a
-    /// stall.
+    /// Whether a pending disk operation has reached the stall limit, but the stall is not confirmed
+    /// yet. Confirming it needs a comparison with the peers' disk reports.
     pub fn needs_comparison(&self) -> bool {
         !self.is_stalled && self.current_wait() >= self.limit
     }
@@ -154,7 +159,8 @@ impl Detector {
         }
     }
 
-    /// Whether this disk is sick, and the peer's is not sick and has much shorter waits.
+    /// Whether this disk is unhealthy (full, stalled or slow), while the peer's disk is not and has
+    /// much shorter I/O waits.
     pub fn is_worse_than(&self, peer: &DiskReport) -> bool {
         let own_wait = match self.health() {
             DiskHealth::Healthy | DiskHealth::LowSpace => return false,
@@ -185,7 +191,8 @@ impl Detector {
         self.pending.iter().map(|one| one.wait).max().unwrap_or_default()
     }
 
-    /// The mean of the slow WAL writes, if they are frequent.
+    /// The mean duration of the recent slow WAL writes, or `None` if they are too few or too short
+    /// for the disk to count as slow.
     fn slow_write(&self) -> Option<Duration> {
         let is_slow = |one: &&Finished| one.kind == WAL && one.wait >= self.limit / SLOW_DIVISOR;
         let slow = self.finished.iter().filter(is_slow);
@@ -289,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn low_space_warns_and_failed_allocation_is_full() {
+    fn low_disk_space_warns_and_failed_wal_allocation_counts_as_full() {
         let log = LogProgress { is_full: true, ..idle().log };
         for (sample, expected) in [
             (Sample { space: FreeSpace::Low, ..idle() }, DiskHealth::LowSpace),

@@ -29,8 +29,9 @@ struct Request {
 /// The message for the operator, or the reason for a refusal.
 type Response = Result<String, String>;
 
-/// Returns a peer's response; `None` if this node should commit the command itself, or no peer
-/// accepted it.
+/// Forwards `command` to a peer if this node's disk is full or stalled, and returns the peer's
+/// response. Returns `None` if this node should commit the command itself, or if no peer accepted
+/// it.
 pub(crate) async fn forward(
     context: &Context,
     command: &Command,

@@ -26,8 +26,8 @@ use crate::member::Context;
 use crate::placement::MAX_LAG_TO_LEAD;
 
 const TICK: Duration = Duration::from_millis(100);
-/// The most time that one tick adds to a wait, so that a pause of the whole process is not
-/// attributed to the disk.
+/// The maximum time that one sample of the disk adds to a pending operation's duration, so that a
+/// pause of the whole process is not attributed to the disk.
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
@@ -42,11 +42,13 @@ pub(crate) struct DiskMonitor {
     detector: Mutex<(Detector, Instant)>,
 }
 
-/// A journal in which this node should not lead.
+/// The state kept for a journal that this node avoids leading because its disk is unhealthy.
 struct Abstention {
-    /// When the abstention began, or a live peer was last seen as the leader.
+    /// When this node began to avoid leading the journal, or when it last saw a responsive peer as
+    /// the journal's leader.
     led_at: Instant,
-    /// The time of the last transfer request, and the task that runs the first one.
+    /// When this node last asked for a transfer of its leadership, and the task that runs its first
+    /// such request.
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
@@ -70,7 +72,8 @@ impl DiskMonitor {
     }
 
     pub fn health(&self) -> DiskHealth {
-        // A lone node has no task that samples, because an idle process must sleep.
+        // Sample the disk here if the cluster has only this node. Such a node runs no background
+        // sampling task, so that an idle process never wakes up.
         if !self.context.membership.is_multi_node() {
             let sample = self.sample(Duration::MAX);
             if sample.log.is_full && sample.space != FreeSpace::BelowReserve {
@@ -98,7 +101,7 @@ impl DiskMonitor {
         sample
     }
 
-    /// Runs until the process ends. Sleeps while the node is alone.
+    /// Monitors the disk until the process ends. Sleeps while the cluster has only this node.
     pub async fn run(self: Arc<Self>) {
         let Context { membership, heartbeats, journals, platform, .. } = &*self.context;
         // The wait cannot fail, because `membership` owns the channel's sender.
@@ -136,7 +139,8 @@ impl DiskMonitor {
 
     fn compare(&self) {
         let Context { membership, heartbeats, .. } = &*self.context;
-        // Nodes without rows have too little work to be compared with.
+        // Compare only with peers that store rows. The disks of other nodes have too little work
+        // for a fair comparison.
         let peers = membership.nodes().into_iter();
         let peers = peers.filter(|one| one.node != membership.node_id() && one.role.keeps_rows());
         let waits = peers.filter_map(|one| heartbeats.last_response(one.node)?.progress);
@@ -146,8 +150,9 @@ impl DiskMonitor {
         heartbeats.set_disk(detector.report());
     }
 
-    /// The node's rank as a successor; `None` unless it is a live peer with a better disk. Peers on
-    /// an older release report no disk state and count as healthy.
+    /// Ranks `node` as the target of a leader transfer away from this node's unhealthy disk. `None`
+    /// unless it is a responsive peer with a better disk. Peers on an older release report no disk
+    /// state and count as healthy.
     fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;
@@ -159,8 +164,9 @@ impl DiskMonitor {
         is_better.then_some((!should_lead, disk.is_on_probation, is_remote))
     }
 
-    /// Steps down from one journal and stays out of its elections while the disk is sick. Returns
-    /// `None` once the node takes part again.
+    /// Makes this node step down as leader of `journal` and stay out of its elections while the
+    /// local disk is full, stalled or slow. Returns `None` once the node takes part in elections
+    /// again.
     async fn abstain(&self, journal: JournalId, before: Option<Abstention>) -> Option<Abstention> {
         let Context { journals, membership, heartbeats, .. } = &*self.context;
         let status =
@@ -180,21 +186,22 @@ impl DiskMonitor {
         journals.set_may_campaign(journal, now - abstention.led_at >= ABSTENTION_LIMIT);
         match &mut abstention.step_down {
             _ if !is_leader => {}
-            // A planned transfer hands over the locks and the conflict history, so that other
-            // nodes' transactions survive it. The lock service frees this node's own locks if the
-            // stall persists.
+            // Use a planned leader transfer, which hands over the row locks and the conflict
+            // history, so that other nodes' transactions survive the change of leader. If the disk
+            // stays stalled, the lock service frees the locks of this node's own transactions.
             None => {
                 metrics::counter!("quorate_disk_step_downs_total").increment(1);
                 let journals = Arc::clone(journals);
-                // After an error the request is repeated below.
+                // An error can be ignored: if this node is still the leader later, the next match
+                // arm asks it to step down again.
                 let transfer = async move { drop(journals.transfer_leader(journal, next).await) };
                 abstention.step_down = Some((now, runtime::spawn(transfer)));
             }
             Some((asked_at, transfer)) => {
                 if transfer.is_finished() && now - *asked_at >= STEP_DOWN_RETRY {
                     *asked_at = now;
-                    // A blocked group takes no requests, and its followers elect another leader by
-                    // themselves.
+                    // The timeout can be ignored: a Raft group that is blocked on the disk handles
+                    // no requests, but its followers then elect another leader by themselves.
                     let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
                 }
             }
@@ -220,7 +227,8 @@ mod tests {
 
     use super::*;
 
-    /// Node 1 leads; nodes up to `voters` vote, and node 9 is a learner.
+    /// Calls `successor` for a journal that node 1 leads. Nodes 1 to `voters` vote, node 9 is a
+    /// learner, the nodes in `better` have better disks, and node `behind` lags.
     fn next(voters: u64, better: &[u64], behind: u64) -> Option<u64> {
         let member = |node| {
             let lag = Some(if node == behind { MAX_LAG_TO_LEAD + 1 } else { 0 });

@@ -18,7 +18,8 @@ pub struct JoinRequest {
     pub format: u32,
     pub version: String,
     pub secure: bool,
-    /// The id from its certificate, or from an earlier attempt.
+    /// The node id from the joining node's certificate, or the id that it was assigned in an
+    /// earlier attempt to join.
     pub node: Option<u32>,
     pub node_addr: String,
     pub sql_addr: String,
@@ -30,7 +31,7 @@ pub struct JoinRequest {
     pub tags: Vec<String>,
     #[serde(skip)]
     pub share: StorageShard,
-    /// The newest cluster version that its binary supports.
+    /// The newest cluster version that the joining node's binary supports.
     #[serde(skip)]
     pub supported: ClusterVersion,
 }
@@ -85,13 +86,14 @@ pub(super) enum Reply {
     Accepted(JoinResponse),
     Retry(String),
     Rejected(String),
-    /// The acceptance by a cluster that has home regions. A binary that does not support home
-    /// regions cannot decode this variant, and so cannot join.
+    /// Like `Accepted`, but sent by a cluster that has home regions, and with their names. A binary
+    /// that does not support home regions cannot decode this variant, and so cannot join.
     AcceptedWithHomes(JoinResponse, Vec<String>),
 }
 
 impl Reply {
-    /// Appends the complete node rows and the cluster versions.
+    /// Serializes the reply, followed by the complete node rows and the cluster versions, which the
+    /// reply's own serde encoding omits.
     pub(super) fn encode(&self) -> Bytes {
         let (rows, versions): (Vec<Vec<u8>>, _) = match self {
             Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) => {

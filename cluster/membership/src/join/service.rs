@@ -53,7 +53,8 @@ impl JoinService {
         }
         super::reachability::check(&self.network, identity.node_id, &request.node_addr).await?;
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
-        // The new node looks up its snapshot source in the membership table.
+        // Refuse joins until this node has its own row in the membership table, because the joining
+        // node looks there for a node to copy its storage from.
         if membership.get(identity.node_id).is_none() {
             return Err(ChangeError::Unavailable("the first node is still starting".to_owned()));
         }
@@ -128,7 +129,7 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
 /// `address` is where the joining node has just been reached. If the member with the same
 /// certificate had that address, the joining node is that member after losing its data, and gets a
 /// [successor id](node_id). Otherwise the result is the latest id used with the certificate, which
-/// [`assign_id`] accepts only if that id has never voted.
+/// [`assign_id`] accepts only if the node with that id has never been a voter.
 fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
     let original = node_id::original(certified);
     let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);
@@ -141,8 +142,9 @@ fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Op
     latest.node
 }
 
-/// The joining node's row and id. An id that may have voted is never reused: a Raft voter that
-/// forgets its log can lose committed entries.
+/// Assigns an id to the joining node, and returns it with the writes that add the node's membership
+/// row. The id of a node that may have been a voter is never reused: a Raft voter that forgets its
+/// log can lose committed entries.
 fn assign_id(
     snapshot: &MembershipSnapshot,
     own: u32,
@@ -152,8 +154,9 @@ fn assign_id(
     let refused = |reason: String| Err(ChangeError::Refused(reason));
     let next =
         snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0) + 1;
-    // A retry whose first response was lost must not leave a second row behind: that learner would
-    // never answer, and would block trimming, finalization and quorum recovery.
+    // If a joining node repeats its request because the first response was lost, reuse its
+    // membership row. A second row would leave a learner that never answers, which would block log
+    // trimming, version finalization and quorum recovery.
     let is_retried = |known: &&NodeRecord| {
         known.state == NodeState::Joining
             && known.node_addr == request.node_addr
@@ -187,7 +190,8 @@ fn assign_id(
             request.share
         ));
     }
-    // Writing the settings makes this conflict with the finalization of a cluster version.
+    // Rewrite the unchanged settings row too, so that this join conflicts with a concurrent
+    // finalization of a cluster version.
     Ok((vec![request.record(node).write(), snapshot.settings.write()], node))
 }
 
@@ -276,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_id_requires_the_members_address() {
+    fn wiped_node_gets_a_successor_id_only_at_its_old_address() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let admit = |holders: &[(u32, NodeState)], certified: Option<u32>, address| {
             let record =
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_of_another_version_is_rejected() {
+    fn join_reply_of_another_message_version_is_rejected() {
         let reply = Reply::Retry("later".to_owned());
         let bytes = encode(&reply);
         assert_eq!(Reply::decode(&bytes), Ok(reply));

@@ -14,8 +14,8 @@ use protocol::{JournalId, ShardId, Timestamp};
 
 use crate::Membership;
 
-/// Breaks a startup cycle: the crossbar needs the adjudicators, which need the journals, which need
-/// the crossbar.
+/// A handle to the adjudicators that is filled in once they have started. It breaks a startup
+/// cycle: the crossbar needs the adjudicators, which need the journals, which need the crossbar.
 #[derive(Default)]
 pub struct DeferredAdjudicators(pub OnceLock<Cluster>);
 

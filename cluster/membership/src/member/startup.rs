@@ -207,8 +207,9 @@ impl Startup {
 
     fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
         let MemberConfig { identity, platform, network, services, .. } = self.config;
-        // The node does not vote, so peers must not count it towards their quorum or wait for its
-        // clock.
+        // While it copies another node's storage, this node does not vote. Stop answering
+        // heartbeats and clock probes, so that peers neither count it towards their quorum nor wait
+        // for its clock.
         services.remove(ServiceId::Heartbeat);
         services.remove(ServiceId::Clock);
         let mut required = self.positions;
@@ -353,9 +354,10 @@ fn journal_config(
 ) -> JournalConfig {
     let timing = journal::timing::for_round_trip(longest_round_trip)
         .with_min_election_timeout(min_election_timeout);
-    // A witness campaigns last, because if it won it would have to transfer the leadership at once.
-    // Its election timeout is only slightly longer: the timeout also sets the leader lease, during
-    // which the witness rejects other candidates.
+    // A witness starts an election later than other nodes, because if it won it would have to
+    // transfer the leadership at once. Its election timeout is only slightly longer, because that
+    // timeout also sets the leader lease, during which the witness refuses to vote for other
+    // candidates.
     let (election_ms, candidacy) = match identity.role {
         Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
         _ => (timing.election_ms, Candidacy::InTurn),
@@ -363,7 +365,8 @@ fn journal_config(
     JournalConfig {
         identity: identity.cluster_id.as_u64_pair().0,
         node: u64::from(identity.node_id),
-        // A joining node is added to existing Raft groups.
+        // Only the cluster's first node creates the Raft groups, with itself as voter. A node that
+        // has joined is added to the existing groups.
         voters: match identity.joined {
             None => vec![u64::from(identity.node_id)],
             Some(_) => Vec::new(),
@@ -375,7 +378,8 @@ fn journal_config(
     }
 }
 
-/// The minimum of several round trips, which filters out scheduling delays.
+/// Measures the round-trip time to `node`. Takes the minimum of several measurements, which filters
+/// out scheduling delays.
 async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
     let route = Route { node, class: Class::Control, service: ServiceId::Address };
     let mut shortest = None;
@@ -383,7 +387,7 @@ async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
     for _ in 0..=ROUND_TRIPS {
         let begun = Instant::now();
         match network.request(route, Bytes::new(), PROBE_TIMEOUT).await {
-            // The peer is starting too.
+            // A peer that is still starting lacks the service, but its refusal is a round trip too.
             Err(CallError::Refused(Refusal::NoService { .. })) => {}
             Err(CallError::Refused(_)) => break,
             _ => {}

@@ -17,7 +17,8 @@ use std::time::Duration;
 /// A node counts as late after this long without a response. It is longer than a heartbeat round,
 /// so that joining or missing a single round does not count.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
-/// A longer gap between observations means that this process was not running.
+/// The most time that counts towards a peer's failure between two observations of the heartbeats. A
+/// longer gap means that this process itself was not running.
 const MAX_STEP: Duration = Duration::from_secs(1);
 const RECOVERY_RATE: u32 = 3;
 
@@ -33,13 +34,14 @@ pub enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     Live,
-    /// Not responding, but not yet for long enough to count as failed. It stays a voter in its
-    /// current Raft groups but is added to no others.
+    /// The node is not responding, but not yet for long enough to count as failed. It stays a voter
+    /// in its current Raft groups but is added to no others.
     Late,
-    /// Counts as failed, but is responding again. It is chosen as a voter only if no live node is
-    /// available.
+    /// The node has been declared failed, but is responding again. It is chosen as a voter only if
+    /// no live node is available.
     Recovering,
-    /// Counts as failed and is not responding. Any responding node may replace it as a voter.
+    /// The node has been declared failed and is still not responding. Any responding node may
+    /// replace it as a voter.
     Silent,
 }
 
@@ -48,7 +50,7 @@ impl Liveness {
         matches!(self, Liveness::Live | Liveness::Recovering)
     }
 
-    /// Lower is better as a voter.
+    /// Ranks a node with this liveness as a voter. Lower is better.
     pub fn rank(self) -> u8 {
         match self {
             Liveness::Live | Liveness::Late => 0,
@@ -75,10 +77,11 @@ impl FailureDetector {
         FailureDetector { delay, nodes: BTreeMap::new() }
     }
 
-    /// Records which nodes answer, `elapsed` after the last call, and forgets all others.
+    /// Records the result of each node's last heartbeat, and forgets nodes that are not in
+    /// `answers`. `elapsed` is the time since the previous call.
     ///
-    /// Without a quorum this node is as likely to be cut off as its peers, so none of them comes
-    /// closer to failing.
+    /// Without a quorum, this node is as likely to be cut off as its peers are, so the elapsed time
+    /// does not count towards any peer's failure.
     pub fn observe(
         &mut self,
         elapsed: Duration,
@@ -114,7 +117,7 @@ impl FailureDetector {
         }
     }
 
-    /// Whether the node has not answered once during the whole delay.
+    /// Whether the node has not answered a single heartbeat during the whole repair delay.
     pub fn is_dead(&self, node: u32) -> bool {
         self.nodes.get(&node).is_some_and(|one| one.has_failed && one.since_answer >= self.delay)
     }
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn node_fails_after_delay_and_recovers_after_a_third() {
+    fn node_counts_as_failed_after_the_repair_delay_and_recovers_in_a_third_of_it() {
         let mut detector = detector();
         assert_eq!(detector.liveness(2), Live, "without history");
         assert_eq!(after(&mut detector, 2, Missing), Live);
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn own_pause_or_partition_does_not_count() {
+    fn failure_detector_does_not_blame_peers_for_its_own_pause_or_partition() {
         let mut detector = detector();
         detector.observe(3_600 * SECOND, true, [(2, Missing)]);
         assert_eq!(detector.liveness(2), Live);

@@ -60,7 +60,7 @@ impl Reconciler {
         }
     }
 
-    /// Runs until the process ends. Sleeps while the node is alone.
+    /// Runs until the process ends. Sleeps while the cluster has only this node.
     pub async fn run(mut self) {
         let context = self.context.clone();
         let membership = &context.membership;
@@ -99,7 +99,8 @@ impl Reconciler {
         let context = &*self.context;
         let has_quorum =
             context.journal_ids().any(|journal| quorum::has_quorum_in(context, journal));
-        // A joining node answers no heartbeats while it copies rows.
+        // Leave joining nodes out of failure detection, because they answer no heartbeats while
+        // they copy rows.
         let mut nodes = context.membership.nodes();
         nodes.retain(|one| one.state != NodeState::Joining);
         let answers = nodes.iter().map(|one| (one.node, last_answer(context, one.node)));
@@ -180,8 +181,8 @@ impl Reconciler {
         Ok(target.map_or(step, Step::TransferLeader))
     }
 
-    /// Requires failed connections too, because a node that is resyncing also misses heartbeats but
-    /// accepts connections.
+    /// Finds an ephemeral node that has died. Missed heartbeats are not enough: connections to it
+    /// must fail too, because a node that is copying storage in a resync also misses heartbeats.
     fn find_dead_ephemeral_node(&self) -> Option<u32> {
         let membership = &self.context.membership;
         let nodes = membership.nodes().into_iter();
@@ -190,7 +191,7 @@ impl Reconciler {
         ephemeral.map(|one| one.node).find(is_dead)
     }
 
-    /// A leaving node that is dead and no longer votes.
+    /// Finds a node that is being decommissioned, is dead, and is no longer a voter.
     fn find_dead_node(&mut self, now: Instant) -> Option<u32> {
         let membership = &self.context.membership;
         let mut nodes = membership.nodes();
@@ -204,8 +205,8 @@ impl Reconciler {
 
 fn last_answer(context: &Context, node: u32) -> Answer {
     match context.heartbeats.disk_health(node) {
-        // This node never counts itself as failed. It transfers its leadership first, and the
-        // successor replaces it.
+        // This node never counts itself as failed. If its disk fails, it transfers its leadership,
+        // and the new leader replaces it as a voter.
         _ if node == context.membership.node_id() => Answer::Healthy,
         Some(DiskHealth::Full | DiskHealth::Stalled) => Answer::CannotWrite,
         _ if context.heartbeats.last_response(node).is_some() => Answer::Healthy,

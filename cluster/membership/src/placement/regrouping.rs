@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use super::Placement;
 
-/// A journal follows another only when both have had the same leaders for this long.
+/// A journal's leadership moves to the leader of another journal only after both journals have kept
+/// their leaders for this long.
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
@@ -23,7 +24,7 @@ impl Placement<'_> {
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
-            // Wait while a lower journal has no leader.
+            // Move no leadership while a lower-numbered journal has no leader.
             let leader = leader?;
             if self.leader_rank(leader) == Some(own_rank) {
                 let member = self.status.members.iter().find(|member| member.node == leader)?;
@@ -34,12 +35,14 @@ impl Placement<'_> {
     }
 }
 
-/// Each journal's current term and target, and the time since which both are unchanged.
+/// For each journal: the current Raft term, the node that its leadership should move to, and the
+/// time since which neither has changed.
 #[derive(Default)]
 pub struct Regrouping(BTreeMap<JournalId, ((u64, u64), Instant)>);
 
 impl Regrouping {
-    /// Returns `target` once it and `term` have been unchanged for `DELAY`.
+    /// Returns `target`, the node to which this journal's leadership should move, once both
+    /// `target` and the Raft term have been unchanged for `DELAY`.
     pub fn settled(
         &mut self,
         journal: JournalId,
@@ -63,8 +66,8 @@ mod tests {
     use crate::placement::failure_detector::Liveness;
     use crate::record::{ClusterSettings, Locality, NodeRecord};
 
-    /// For a journal that node 1 leads. Nodes 1 to 3 are in the east, 4 is in the west, and 3 does
-    /// not vote.
+    /// Test helper that computes where a journal led by node 1 should move. Nodes 1 to 3 are in the
+    /// east and node 4 is in the west; node 3 does not vote.
     fn target(lower: &[Option<u64>], home: Option<&str>, sick: u32) -> Option<u64> {
         let record = |(node, region): (u32, &str)| {
             let locality = Locality { region: region.to_owned(), zone: "a".to_owned() };
@@ -89,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn journal_follows_the_lowest_with_an_equally_ranked_leader() {
+    fn leadership_moves_to_the_lowest_numbered_journals_leader_of_equal_rank() {
         assert_eq!(target(&[], None, 0), None);
         assert_eq!(target(&[Some(4), Some(2)], None, 0), Some(4));
         assert_eq!(target(&[Some(1), Some(2)], None, 0), None, "it is there already");
@@ -100,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn new_term_or_target_restarts_the_delay() {
+    fn new_term_or_target_restarts_the_delay_before_colocating_leaders() {
         let (mut regrouping, start) = (Regrouping::default(), Instant::now());
         let mut at = |seconds, term, target| {
             regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))

@@ -20,7 +20,7 @@ struct Journal {
 }
 
 impl Journal {
-    /// One letter for the zone of each node.
+    /// Creates a test journal. `zones` has one letter for each node, which names the node's zone.
     fn new(zones: &str, journal_replicas: u32, voters: &[u64]) -> Journal {
         let record = |(node, zone): (u32, char)| {
             let locality = Locality { region: String::new(), zone: zone.to_string() };
@@ -76,7 +76,7 @@ fn silent_voters_are_replaced_while_spares_remain() {
 }
 
 #[test]
-fn replacement_must_be_live_caught_up_and_eligible() {
+fn replacement_voter_must_be_live_caught_up_and_eligible() {
     let mut journal = Journal::new("abcccccc", 3, &[1, 2, 3]);
     journal.nodes[3].role = Role::Reader;
     journal.nodes[4].role = Role::Gateway;
@@ -129,7 +129,7 @@ fn regions_outrank_zones_and_home_region_regains_its_voter() {
 fn voter_change_needs_live_old_and_new_majorities() {
     let mut journal = Journal::new("abcbc", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[2, 3], Silent), [1, 2, 3]);
-    // The best three of five voters would be 1, 2 and 3.
+    // If all nodes were live, the five voters would be reduced to nodes 1, 2 and 3.
     let mut journal = Journal::new("abcaa", 3, &[1, 2, 3, 4, 5]);
     assert_eq!(journal.after(&[2, 3], Late), [1, 2, 3, 4, 5]);
     assert_eq!(journal.after(&[2, 3], Silent), [1, 4, 5]);

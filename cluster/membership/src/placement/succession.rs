@@ -15,8 +15,8 @@ use crate::record::{NodeRecord, NodeState};
 /// enough for a heartbeat round to show whether the previous leader is stopping.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
-/// The best caught-up voter among `nodes`. Any transfer is better than an election by timeout,
-/// which loses the row locks.
+/// Chooses the node to which a stopping node transfers its leadership: the best caught-up voter
+/// among `nodes`. Any transfer is better than an election by timeout, which loses the row locks.
 pub fn successor_at_stop(
     own: u64,
     status: &GroupStatus,
@@ -41,8 +41,8 @@ pub fn successor_at_stop(
 pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
 
 impl Tenures {
-    /// Whether the term is so new that heartbeats may not show yet that the previous leader is
-    /// stopping.
+    /// Whether this leader's term began so recently that the heartbeats may not yet show that the
+    /// previous leader is shutting down.
     pub fn is_new(&mut self, journal: JournalId, term: u64, now: Instant) -> bool {
         let known = self.0.get(&journal).filter(|(known, _)| *known == term);
         let since = known.map_or(now, |(_, since)| *since);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn later_terms_have_a_minimum_tenure() {
+    fn leader_keeps_its_leadership_for_a_minimum_time_except_in_term_1() {
         let (mut tenures, start) = (Tenures::default(), Instant::now());
         let mut at = |seconds, term| {
             tenures.is_new(JournalId(0), term, start + Duration::from_secs(seconds))

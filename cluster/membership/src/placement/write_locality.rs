@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// The window, in heartbeat rounds.
+/// The number of recent heartbeat rounds whose commit counts decide which region should lead.
 const ROUNDS: usize = 20;
-/// The number of rounds in the window that a region must win. It wins a round with at least
-/// [`PERCENT`] percent of the commits and at least [`COMMITS_MIN`] commits.
+/// A region is chosen to lead the journals once it has won this many of the recent heartbeat
+/// rounds. It wins a round if it makes at least [`PERCENT`] percent of the round's commits, and at
+/// least [`COMMITS_MIN`] commits.
 const ROUNDS_WON: usize = 15;
 const PERCENT: u64 = 80;
 const COMMITS_MIN: u64 = 5;
@@ -17,13 +18,14 @@ const COMMITS_MIN: u64 = 5;
 /// Recent commit counts by region.
 #[derive(Default)]
 pub struct WriteLocality {
-    /// Each node's counter in its last heartbeat.
+    /// Each node's commit count in its last heartbeat.
     counted: BTreeMap<u32, u64>,
     winners: VecDeque<Option<String>>,
 }
 
 impl WriteLocality {
-    /// Each item is a node, its region and its commits since it started.
+    /// Records the commit counts of one heartbeat round. Each item is a node, its region and its
+    /// number of commits since it started.
     pub fn record_round(&mut self, round: impl IntoIterator<Item = (u32, String, u64)>) {
         let mut regions = BTreeMap::<String, u64>::new();
         for (node, region, commits) in round {
@@ -36,7 +38,8 @@ impl WriteLocality {
         self.winners.truncate(ROUNDS);
     }
 
-    /// The region that should lead, if one stands out.
+    /// The region that the journals should be led from, if most commits came from one region in at
+    /// least `ROUNDS_WON` of the recent rounds.
     pub fn region(&self) -> Option<&String> {
         let winners = || self.winners.iter().flatten();
         winners().find(|region| winners().filter(|other| other == region).count() >= ROUNDS_WON)
@@ -48,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn region_leads_after_dominating_commits() {
+    fn region_is_chosen_for_leaders_after_making_most_commits() {
         let (mut writers, mut counts) = (WriteLocality::default(), (0, 0));
         let mut after = |rounds: usize, east: u64, west: u64| {
             for _ in 0..rounds {

@@ -31,7 +31,7 @@ pub struct Survey {
     pub logs: Vec<LogSummary>,
 }
 
-/// The rows of one survivor.
+/// The rows that one surviving node stores, and how far its storage has applied each journal.
 pub struct Replica {
     pub rows: StorageShard,
     /// The position that the survivor's storage has applied, indexed by journal.
@@ -50,7 +50,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// `surveys` must not be empty, and all must have the same journals.
+    /// Computes the recovery plan from each surviving node's survey of its logs. `surveys` must not
+    /// be empty, and all surveys must cover the same journals.
     pub fn new(surveys: &BTreeMap<u32, Survey>) -> Plan {
         let journals = surveys.values().next().map_or(0, |survey| survey.logs.len());
         let source = |journal: usize| {
@@ -73,7 +74,8 @@ impl Plan {
         }
     }
 
-    /// The configuration entry that node `own` appends to a journal.
+    /// The Raft configuration entry that the surviving node `own` appends to its log of `journal`
+    /// in the recovery.
     pub fn takeover(&self, journal: usize, own: u32) -> Takeover {
         let voter = self.sources[journal];
         let rank = match own == voter {
@@ -87,8 +89,8 @@ impl Plan {
         }
     }
 
-    /// The number of storage hash slots that would be lost: no surviving replica of them can catch
-    /// up from the chosen logs.
+    /// The number of storage hash slots whose rows would be lost, because no surviving node that
+    /// stores them can catch up from the logs that the plan has chosen.
     pub fn missing_slots(&self, surveys: &BTreeMap<u32, Survey>, replicas: &[Replica]) -> usize {
         let can_catch_up = |replica: &&Replica| {
             let mut journals = self.sources.iter().zip(&replica.positions).enumerate();
@@ -107,7 +109,8 @@ impl Plan {
 mod tests {
     use super::*;
 
-    /// Each log is the term and index of its last entry, and its last commit.
+    /// Builds a node's `Survey` for a test. Each element of `logs` holds the term and index of a
+    /// journal's last entry, and the timestamp of its last commit.
     fn survey(role: Role, watermark: u64, logs: &[(u64, u64, u64)]) -> Survey {
         let log = |&(term, index, commit): &(u64, u64, u64)| LogSummary {
             last: Some((term, index)),
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_picks_most_advanced_logs_and_one_cut() {
+    fn recovery_plan_picks_the_most_advanced_logs_and_one_cutoff_timestamp() {
         let mut surveys = BTreeMap::from([
             (2, survey(Role::Gateway, 10, &[(1, 90, 70), (2, 5, 30), (1, 7, 50)])),
             (4, survey(Role::Full, 20, &[(2, 80, 60), (2, 4, 25), (1, 7, 50)])),
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn takeover_terms_are_distinct_and_highest_for_the_voter() {
+    fn recovery_gives_survivors_distinct_raft_terms_and_the_voter_the_highest() {
         let surveys = [(1, 3), (2, 9), (5, 4)]
             .map(|(node, index)| (node, survey(Role::Full, 0, &[(6, index, 0)])));
         let plan = Plan::new(&BTreeMap::from(surveys));
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_behind_the_trimmed_log_count_as_missing() {
+    fn recovery_counts_replicas_behind_the_trimmed_log_as_missing() {
         let mut only = survey(Role::Storage, 0, &[(1, 50, 0)]);
         only.logs[0].trimmed = Position(30);
         let surveys = BTreeMap::from([(1, only)]);

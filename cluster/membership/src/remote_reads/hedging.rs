@@ -26,7 +26,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A read is hedged after this long even if probes succeed, because the replica may be blocked on
 /// its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
-/// The budget allows one hedge without a probe per this many reads.
+/// A read may be hedged (also sent to a second replica) without first probing the slow replica at
+/// most once per this many reads.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
@@ -43,7 +44,8 @@ pub enum Alternative {
 pub trait Read: Sync {
     type Answer: Send;
 
-    /// Whether repeating the read costs about as much as a probe.
+    /// Whether the read is so small that sending it to a second replica costs about as much as
+    /// probing the first.
     fn is_short(&self) -> bool;
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<Self::Answer, ReadError>>;
@@ -59,7 +61,8 @@ pub trait Read: Sync {
     fn abandon(&self, node: u32);
 }
 
-/// Keeps hedging from doubling the load when all replicas are slow.
+/// Limits how many reads are also sent to a second replica (hedged), so that the load does not
+/// double when all replicas are slow.
 #[derive(Default)]
 pub struct Budget {
     spent: AtomicU32,
@@ -81,8 +84,8 @@ impl Budget {
     }
 }
 
-/// Resolves when the last replica asked is overdue, with the replica to try next. `None` means that
-/// the read must be split among several.
+/// Waits until the replica that was asked last is overdue with its answer, and returns the replica
+/// to try next. `None` means that the read must be split among several replicas.
 async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
     let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
     sleep(DELAY).await;
@@ -105,8 +108,9 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
     }
 }
 
-/// The first answer. Fails when all replicas that were asked have failed, or when the caller should
-/// divide the read among several others.
+/// Sends the read to the replica `first`, and to further replicas if that one is late or fails.
+/// Returns the first answer. Fails when all replicas that were asked have failed, or when the
+/// caller should divide the read among several other replicas.
 pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
     budget.earn();
     let send = |node: u32| read.send(node).map(move |answer| (node, answer));
@@ -143,10 +147,11 @@ mod tests {
 
     use super::*;
 
-    /// When a request to a frozen replica times out.
+    /// The time in milliseconds after which a request to a frozen replica times out.
     const FROZEN: u64 = 4_000;
 
-    /// Replicas 0, 1, …, each with its read latency in milliseconds.
+    /// A simulated read from the replicas 0, 1, …. `read_ms` holds the latency of each in
+    /// milliseconds.
     #[derive(Default)]
     struct Fake {
         read_ms: Vec<u64>,

@@ -1,4 +1,4 @@
-//! The source's side of a storage snapshot.
+//! Serves storage snapshots to nodes that join or resync. This is the sending side of the transfer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,11 +20,11 @@ use crate::platform::blocking;
 use crate::{NodeState, Role, wire};
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// How long an unfinished snapshot is kept after its last chunk. It keeps replaced storage files
-/// from being deleted.
+/// How long the source keeps an unfinished snapshot after sending its last chunk, so that the
+/// transfer can resume. While it is kept, the storage files that it reads cannot be deleted.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// Serves nodes of cluster version 1.
+/// Serves storage snapshots to nodes that run cluster version 1, which cannot resume a transfer.
 pub struct SnapshotService(pub Arc<Context>);
 
 impl Service for SnapshotService {
@@ -134,8 +134,9 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
         return Err("this node does not store the requested rows".to_owned());
     }
-    // A joining node needs everything that committed before it became a learner. A resyncing member
-    // checks the snapshot itself, and there may be no quorum until it is back.
+    // For a joining node, first wait until storage is up to date: that node needs everything that
+    // committed before it became a learner. Do not wait for a member that resyncs: it checks the
+    // snapshot's position itself, and there may be no quorum until it is back.
     let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
     if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
         storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;
@@ -148,7 +149,8 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     blocking(&**platform, begin).await
 }
 
-/// Returns when the receiver has everything.
+/// Streams the storage snapshot to the node that requested it. Returns when that node has received
+/// all of it.
 async fn send(
     context: &Context,
     mut snapshot: CopyOut,

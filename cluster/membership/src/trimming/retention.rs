@@ -9,7 +9,7 @@ use protocol::journal::Position;
 
 use crate::record::NodeRecord;
 
-/// The minimum of the default limit.
+/// The default size limit of a journal is never below this value.
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The size limit of the log. By default it is at least the size of storage, because replaying a
@@ -18,15 +18,17 @@ pub fn limit_bytes(configured: Option<u64>, storage_bytes: u64) -> u64 {
     configured.unwrap_or(storage_bytes.max(DEFAULT_LIMIT_BYTES))
 }
 
-/// A member of a journal, and up to where its storage is known to be durable.
+/// One node's membership row, and the position in a journal up to which its storage is known to be
+/// durable.
 pub struct Progress {
-    /// `None` if this node has not applied the member's row yet.
+    /// The member's row in the membership table, or `None` if this node has not applied that row
+    /// yet.
     pub record: Option<NodeRecord>,
     pub durable: Position,
 }
 
-/// The position to trim a journal to. Trimming to `at_limit` would bring the log down to its size
-/// limit.
+/// Chooses the position up to which a journal is trimmed. `at_limit` is the position at which
+/// trimming would bring the log down to its size limit.
 pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
     let in_snapshot = |member: &NodeRecord| {
         let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);

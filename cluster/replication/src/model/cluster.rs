@@ -25,7 +25,8 @@ use crate::timeline::{Checkpoint, TimelineId};
 
 const JOURNAL: JournalId = JournalId(0);
 
-/// The ids of the applied writes in order, which reveals a write that is applied twice.
+/// The model's stand-in for a cluster's rows: the ids of the applied writes, in order. A write that
+/// is applied twice appears twice.
 pub type Rows = Vec<u8>;
 
 #[derive(Clone, Hash)]
@@ -47,7 +48,8 @@ pub struct Cluster {
     pub state: State,
     pub directory: Rc<Directory>,
     pub rows: Rows,
-    /// Whether the `read-only` row, which the gate reads, exists.
+    /// Whether the `read-only` row exists, which makes the write fence (`Gate`) refuse client
+    /// commits.
     pub is_read_only: bool,
     journal: Vec<Arc<JournalEntry>>,
     watermark: Timestamp,
@@ -56,8 +58,8 @@ pub struct Cluster {
     pub fetched: Option<Fetched>,
     /// The clusters that have reported this cluster's removal.
     pub informants: BTreeSet<Uuid>,
-    /// Running hashes of `journal` and `announced`, and the hash of the whole cluster. Hashing
-    /// dominates the search's time.
+    /// The running hash of `journal`, the running hash of `announced`, and the hash of the whole
+    /// cluster. They are cached because hashing dominates the model checker's time.
     pub digests: [u64; 3],
 }
 
@@ -109,7 +111,8 @@ impl JournalReader for Journal<'_> {
 }
 
 impl Cluster {
-    /// An empty standby. The clocks of the clusters are far apart.
+    /// Creates an empty standby. Its clock starts at a time derived from `id`, so that the clocks
+    /// of different clusters are far apart.
     pub fn new(id: Uuid, global_id: Uuid, step: u64) -> Cluster {
         let now = Timestamp((1 + id.as_u128() as u64 * 7 % 5) * 10_000 * step);
         let mut cluster = Cluster {
@@ -175,8 +178,8 @@ impl Cluster {
     }
 
     pub fn commit(&mut self, state: State, rows: &[u8]) {
-        // Leave a standby's commits out of the journal if they change no rows. No stream reads
-        // them, and they would multiply the number of states to explore.
+        // Leave a standby's commit out of the model's journal if it changes no rows. No commit
+        // stream reads such commits, and they would multiply the number of states to explore.
         let leads = |state: &State| state.timeline().primary == state.cluster();
         if leads(&self.state) || leads(&state) || !rows.is_empty() {
             self.append(&state, rows);
@@ -195,7 +198,8 @@ impl Cluster {
         self.watermark
     }
 
-    /// The journal grows without a commit.
+    /// Simulates an idle period: appends a ceiling entry, so that the journal grows without a
+    /// commit.
     pub fn idle(&mut self) {
         let ceiling = JournalEntry::Ceiling(self.advance());
         self.journal.push(Arc::new(ceiling));
@@ -262,9 +266,10 @@ impl Cluster {
         }
     }
 
-    /// If `peer` announces the timeline that completes this cluster's switchover, checks that
-    /// timeline's fork against this cluster's journal. A model cluster has one node, which cannot
-    /// lag, so being behind the fork means that it was rolled back.
+    /// If `peer` announces the timeline that completes this cluster's switchover, checks that the
+    /// fork at which that timeline starts is in this cluster's journal. A cluster in the model has
+    /// only one node, so it cannot lag behind its own commits: a journal that ends before the fork
+    /// was rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {
@@ -280,8 +285,9 @@ impl Cluster {
         }
     }
 
-    /// Reads the stream up to the first commit that changes the rows or the marker, or else to its
-    /// end. A batch that only advances the position is returned only with `to_end`.
+    /// Simulates one fetch from this cluster's commit stream. Reads from `from` up to the first
+    /// commit that changes the rows or the switchover marker, or else to the stream's end. A batch
+    /// that only advances the position is returned only if `to_end` is set.
     pub fn send(
         &self,
         from: &Checkpoint,
