@@ -131,7 +131,8 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     for (name, value) in
         services.config.settings.iter().chain(of_database).chain(of_role).chain(of_both)
     {
-        // Privileges were checked when the value was stored, except the one to become a role.
+        // Check as a superuser, because privileges were checked when the default was stored. Only
+        // the right to switch to a `role` is checked here.
         let checked = Settings::check_initial(name, value, true).and_then(|(name, value)| {
             if name == "role" {
                 role_to_set(&catalog, state.session_user_oid, &value)?;

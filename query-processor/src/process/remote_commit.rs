@@ -97,8 +97,8 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// Sends no request: the node learns that a transaction needs a fresh snapshot from the
-    /// [`AsyncRequest::Reach`] request that follows.
+    /// Returns without an RPC. The node learns that a transaction needs a fresh snapshot from the
+    /// [`AsyncRequest::Reach`] request that follows this call.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }
@@ -107,14 +107,14 @@ impl NodeView for RemoteNodeView {
     fn refresh_clock(&self) -> BoxFuture<()> {
         let rpc = Arc::clone(&self.rpc);
         Box::pin(async move {
-            // If the node is unreachable, this process is about to exit.
+            // Ignore a failure: if the node is unreachable, this process is about to exit.
             let _ = rpc.call_async::<()>(&AsyncRequest::Metrics { entries: Vec::new() }).await;
         })
     }
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
         if let Err(error) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
-            // The node collects leftover rows at its next start.
+            // Only log the error: the node garbage collects leftover rows at its next start.
             tracing::warn!(%error, "could not schedule dropped rows for garbage collection");
         }
     }

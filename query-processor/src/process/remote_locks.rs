@@ -66,7 +66,8 @@ impl LockService for RemoteLocks {
         let _ = self.rpc.call::<()>(&Request::UnlockSession { process_id });
     }
 
-    /// Only the node knows whether the session has ended or moved to another process.
+    /// Does nothing, because only the node knows whether the session has ended or moved to another
+    /// process.
     fn end_session(&self, _: i32) {}
 
     fn sessions(&self) -> Vec<i32> {
@@ -141,8 +142,8 @@ fn obtain(
         timeout_millis,
         now,
     };
-    // The lock is nearly always free, so a request without a wait comes first and uses a pooled
-    // socket.
+    // The lock is nearly always free, so first try without waiting. That request can use a pooled
+    // socket; a waiting request needs its own.
     let taken: bool = requests.call(rpc, &call(false, None, 0)).map_err(with_severity)?;
     let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
     let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -151,7 +152,7 @@ fn obtain(
     match interrupted {
         None => answer.map_err(|error| with_severity(error.into())),
         Some(interrupted) => {
-            // The lock may have been granted just before the interrupt arrived.
+            // The lock may have been granted just before the interrupt arrived. If so, release it.
             if let Ok(true) = answer {
                 rpc.call::<bool>(&Request::Unlock { lock })?;
             }

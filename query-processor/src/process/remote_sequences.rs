@@ -1,8 +1,8 @@
-//! Sequences in a query processor process: the node holds the blocks.
+//! Sequence access from a query processor process. The node holds the reserved blocks of values.
 //!
-//! Each value is one request, so values follow the node's order. A statement that draws many in a
-//! row gets several at a time. Unused ones go back to the node, so there are no gaps while the
-//! process lives.
+//! Each value is fetched with its own request, so values are handed out in the node's order. Only a
+//! statement that draws many values in a row fetches several at a time. It returns the unused ones
+//! to the node, so there are no gaps while the process lives.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const MAXIMUM_RUN: i64 = 256;
 /// Fetched values that are older than this are returned to the node before the next one is drawn.
 const FRESH: Duration = Duration::from_millis(5);
 
-/// Values fetched ahead.
+/// Sequence values that were fetched from the node before they are needed.
 struct Run {
     unused: ValueRange,
     size: i64,
@@ -145,7 +145,8 @@ impl SequenceAllocator for RemoteSequences {
     }
 
     fn give_back(&self, sequence: Oid, values: ValueRange) {
-        // Values that do not reach the node only leave a gap.
+        // Ignore a failure: values that are not returned to the node only leave a gap in the
+        // sequence.
         let _ = self.rpc.call::<()>(&Request::ReturnValues { sequence, values });
     }
 

@@ -37,8 +37,8 @@ pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
     }
 }
 
-/// Methods that cannot fail return a default if the node is unreachable: this process is then about
-/// to end.
+/// Implements the node's services by RPC. Methods that cannot fail return a default if the node is
+/// unreachable, because this process is then about to exit.
 struct RemoteNode {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,
@@ -61,7 +61,8 @@ impl Broadcast for RemoteNode {
     }
 }
 
-/// `commit_submitted` has nothing to do here: the node records a commit when it receives it.
+/// Implements `Monitor` by RPC to the node. `commit_submitted` does nothing here, because the node
+/// records each commit when it receives it.
 impl Monitor for RemoteNode {
     fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
         self.rpc.call(&Request::Sessions).unwrap_or_default()
@@ -72,7 +73,7 @@ impl Monitor for RemoteNode {
     }
 
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
-        // Counts that were not forwarded yet are reset too.
+        // Discard the counts that were not sent to the node yet, so that they are reset too.
         drop(services.usage.take());
         let _ = self.rpc.call::<()>(&Request::ResetUsage { statements });
     }

@@ -126,7 +126,8 @@ pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<V
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(error) => return Err(error),
     }
-    // The buffer grows as bytes arrive, so a wrong length allocates nothing.
+    // Grow the buffer only as bytes arrive, so that a corrupt length cannot cause a huge
+    // allocation.
     let length = length(&head)?;
     let mut message = Vec::with_capacity(length.min(READ_BYTES));
     if stream.take(length as u64).read_to_end(&mut message).await? != length {
@@ -176,7 +177,8 @@ impl KnownProgress {
         Timestamp(self.floor.load(Ordering::Relaxed))
     }
 
-    /// Messages may be noted in any order.
+    /// Records the progress that a message from the node reports. Messages may be passed in any
+    /// order.
     pub fn note(&self, progress: NodeProgress) {
         self.clock.import(progress.clock);
         self.others_commit.store(progress.others_commit, Ordering::Relaxed);
@@ -184,8 +186,8 @@ impl KnownProgress {
         self.commits_are_paused.store(progress.commits_are_paused, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
         self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
-        // Stored before the watermark, so that a reader of the watermark sees values that are at
-        // least as new.
+        // Store these two before the watermark, so that a thread that has read the watermark sees
+        // values that are at least as new.
         self.catalog_changed_at.fetch_max(progress.catalog_changed_at.0, Ordering::Release);
         self.changed_at.fetch_max(progress.changed_at.0, Ordering::Release);
         self.watermark.fetch_max(progress.watermark.0, Ordering::Release);

@@ -122,7 +122,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
     }
 }
 
-/// Requests about locks, sequences and notifications.
+/// Answers the requests about advisory locks, sequences and notifications.
 fn answer_shared(
     services: &Arc<Services>,
     socket: &RpcSocket,
@@ -289,7 +289,8 @@ async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitR
             if !notified.is_empty()
                 && let Err(error) = Arc::clone(notifications).deliver(Arc::clone(services)).await
             {
-                // The commit has succeeded, and the next delivery pass finds its notifications.
+                // Only log the error: the commit has succeeded, and the next delivery will find its
+                // notifications.
                 tracing::warn!(%error, "could not read notifications");
             }
             Outcome::Committed { tau_commit }

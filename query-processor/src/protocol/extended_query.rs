@@ -36,7 +36,8 @@ use crate::statements::prepare::analyze_statement;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility_with};
 use crate::wire::{self, Format};
 
-/// An encoded CloseComplete. Some drivers send Close between Execute and Sync.
+/// An encoded CloseComplete message. An automatic retry must recognize it in the unsent output,
+/// because some drivers send Close between Execute and Sync.
 const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
 
 pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
@@ -273,7 +274,7 @@ pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult
     session.extended_query.locate_error(result, &text)
 }
 
-/// Execute on a declared cursor is a FETCH.
+/// Handles an Execute message for a cursor that DECLARE has created, by running it as a FETCH.
 async fn execute_cursor(
     session: &mut Session,
     cursor: String,
@@ -319,7 +320,8 @@ async fn execute_portal(
     let saved = session.cell.may_retry().then(|| portal.parameters.clone());
     let mut remaining = RETRY_BUDGET;
     while let Err(error) = run_statement(session, portal, &prepared, &statement, limit).await {
-        // The rollback would close other portals that the client has bound.
+        // Do not retry if the client has bound other portals, because the rollback before the retry
+        // would close them.
         let may_retry = remaining > 0
             && may_retry_stale_read(session, &error)
             && session.portals.iter().next().is_none();

@@ -212,7 +212,7 @@ fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)>
     let ends = block.get().and_then(|block| block.timeout(cell));
     let Some(ends) = ends else { return idle };
     let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();
-    // Round up, so that the deadline has passed on waking.
+    // Round up to the next millisecond, so that the deadline has passed when the timer fires.
     let left = u64::try_from(left).unwrap_or(u64::MAX).saturating_add(1);
     match idle {
         Some((millis, error)) if millis < left => Some((millis, error)),
@@ -269,8 +269,8 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
         }
         b'C' => close_message(session, body).map(|()| Next::Continue),
         b'H' => {
-            // The client may pause before its next message, which must then take a new
-            // snapshot.
+            // After Flush the client may pause. Drop the statement environment, so that the next
+            // message takes a new snapshot.
             session.extended_query.keep_environment(None);
             if session.client.flush().await.is_err() {
                 session.client.disconnect();
@@ -340,10 +340,10 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The future is moved for each message, and is as large as its largest await point. Large
-    /// futures on rare paths must be boxed.
+    /// The future of `handle_message` is moved for each message, and is as large as the state at
+    /// its largest await point. Large futures on rare paths must therefore be boxed.
     #[test]
-    fn message_future_stays_small() {
+    fn protocol_message_handler_future_is_at_most_2_kib() {
         let bytes = bytes_of(handle_message);
         assert!(bytes <= 2_048, "{bytes} bytes");
     }

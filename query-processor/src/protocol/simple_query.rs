@@ -110,7 +110,8 @@ async fn end_query_string(session: &mut Session) -> SqlResult<()> {
     Ok(())
 }
 
-/// `range` is the statement's position in `text`, or `None` if it is the only statement.
+/// Runs one statement of a query string. `range` is its position in `text`, or `None` if it is the
+/// only statement.
 async fn run_simple_statement(
     session: &mut Session,
     statement: Statement,
@@ -208,7 +209,8 @@ async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<
         Err(error) => Err(error),
     };
     Some(result.map_err(|mut error| {
-        // The position would refer to the parameterized text.
+        // Remove the error position, because it refers to the parameterized text and not to the
+        // client's.
         error.fields_mut().location = None;
         error
     }))

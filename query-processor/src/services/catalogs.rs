@@ -23,11 +23,11 @@ use crate::services::Services;
 /// The centroids of vector indexes, by the index's OID and its index number in storage.
 pub type CentroidCache = DashMap<(Oid, u16), Arc<Lists>>;
 
-/// Cached snapshots of one database's catalog: the newest, and older ones that open transactions
-/// may still read.
+/// How many catalog snapshots are cached per database: the newest, and older ones that open
+/// transactions may still read.
 const KEPT_CATALOGS: Threshold = Threshold::new(4, 1..=2);
 
-/// Cached snapshots of all databases together.
+/// The most catalog snapshots that are cached, over all databases.
 const MAXIMUM_KEPT_CATALOGS: Threshold = Threshold::new(256, 4..=8);
 
 /// A catalog with the descriptor rows that it was built from.
@@ -39,16 +39,18 @@ struct Source {
 
 #[derive(Default)]
 struct Sources {
-    /// The last load for each database, which the next one starts from.
+    /// The most recently loaded catalog of each database. The next load of that database starts
+    /// from it.
     last: HashMap<Oid, Source>,
     changes: DescriptorChanges,
 }
 
 #[derive(Default)]
 pub struct CatalogCache {
-    /// Newest first.
+    /// The cached catalog snapshots, newest first.
     recent: Mutex<VecDeque<Arc<Catalog>>>,
-    /// Locked during a load, so that sessions share it.
+    /// Locked while a catalog is loaded, so that concurrent sessions wait for that load instead of
+    /// repeating it.
     sources: Mutex<Sources>,
 }
 
@@ -59,14 +61,15 @@ impl Services {
         self.catalog_of(BOOTSTRAP_DATABASE, tau)
     }
 
-    /// As [`Services::latest_catalog`], for the objects that all databases share.
+    /// The latest catalog that holds the objects shared by all databases, such as roles. See
+    /// [`Services::latest_catalog`].
     pub fn latest_shared_catalog(&self) -> SqlResult<Arc<Catalog>> {
         self.latest_catalog(BOOTSTRAP_DATABASE)
     }
 
     /// The catalog of a database as of the watermark. While a node catches up, its watermark may
-    /// advance by more than the version retention during the read, which is then repeated with a
-    /// pin.
+    /// advance so fast that the versions being read are garbage collected. The read is then
+    /// repeated with a snapshot pin.
     pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         let tau = self.storage.watermark();
         let loaded = self.catalog_of(database, tau);

@@ -22,15 +22,16 @@ const PUT: u8 = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub key: Bytes,
-    /// `None` for a write that is not checked.
+    /// The key's conflict class. `None` for a write that is not checked for conflicts.
     pub class: Option<ConflictClass>,
-    /// `None` for a lock, `Some(None)` for a deletion.
+    /// The value written: `Some(Some(_))` for a row, `Some(None)` for a deletion, and `None` if the
+    /// key is only locked.
     pub write: Option<Option<Bytes>>,
 }
 
-/// Whether two concurrent transactions conflict if they have these classes on the same key. A read
-/// and a write always conflict here: an adjudicator could order the writer after the reader, but
-/// the callers of this function cannot.
+/// Whether two concurrent transactions conflict if they use the same key with these conflict
+/// classes. A read and a write always count as a conflict here: an adjudicator could order the
+/// writer after the reader, but the callers of this function cannot.
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,
@@ -49,7 +50,8 @@ impl Claim {
         Claim { key, class: Some(class), write: None }
     }
 
-    /// All claims of a request, in key order. A delta counts as a write.
+    /// The keys that a commit request writes or locks, as claims in key order. A delta counts as a
+    /// write.
     pub fn all_of(request: &CommitRequest) -> Vec<Claim> {
         let written = |key: &Bytes, class| Claim { key: key.clone(), class, write: Some(None) };
         let writes = request.writes.iter().map(|write| written(&write.key, write.class));
@@ -71,7 +73,8 @@ impl Claim {
         encode(&self.key, self.class, self.write.is_some().then_some(value), bytes);
     }
 
-    /// Takes one claim from the front of `bytes`, and shares their memory.
+    /// Decodes one claim from the front of `bytes`. Its key and value point into `bytes` and are
+    /// not copied.
     pub fn decode(bytes: &mut Bytes) -> Result<Claim, ReadError> {
         let mut decode = || {
             let class = *CLASSES.get(usize::from(bytes.try_get_u8().ok()?))?;
@@ -100,7 +103,7 @@ impl Claim {
     }
 }
 
-/// [`Claim::encode`] for borrowed parts.
+/// Encodes a claim like [`Claim::encode`], from a borrowed key and value.
 pub fn encode(
     key: &[u8],
     class: Option<ConflictClass>,
@@ -111,7 +114,7 @@ pub fn encode(
     bytes.put_slice(write.flatten().unwrap_or_default());
 }
 
-/// As [`encode`], for a caller that appends the value itself.
+/// Encodes a claim like [`encode`], but leaves it to the caller to append the value's bytes.
 pub fn encode_without_value(
     key: &[u8],
     class: Option<ConflictClass>,
@@ -132,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claim_encoding_round_trips_and_rejects_truncation() {
+    fn spilled_write_or_lock_encoding_round_trips_and_rejects_truncation() {
         for class in CLASSES {
             for write in [None, Some(None), Some(Some(Bytes::new())), Some(Some("value".into()))] {
                 let (claim, mut bytes) = (Claim { key: "key".into(), class, write }, Vec::new());

@@ -4,9 +4,10 @@
 //! lock there could have a second holder on the new primary. The node keeps listeners and locks, so
 //! it does not matter where a session's query processor runs.
 //!
-//! The role changes first, then the sessions are marked, then listeners and locks are read. A
-//! session registers as a listener or takes a lock first, and then checks the role and its mark. So
-//! at least one side sees the other.
+//! No session is missed in a race. The demotion first changes the cluster's role, then flags all
+//! sessions as having seen a demotion, and then reads the listeners and locks. A session first
+//! registers as a listener or takes a lock, and then checks the role and its flag. So at least one
+//! side sees the other.
 
 use std::collections::HashSet;
 
@@ -17,7 +18,8 @@ use crate::errors;
 use crate::services::Services;
 
 impl Services {
-    /// The node calls this when its cluster has stopped being the primary. It may block.
+    /// Ends the sessions that listen on a channel or use advisory locks. The node calls this when
+    /// its cluster has stopped being the primary. May block.
     pub fn end_sessions_of_primary(&self) {
         let open = self.registry.note_demotion();
         let locking: HashSet<i32> = self.shared.locks.sessions().into_iter().collect();

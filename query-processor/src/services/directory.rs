@@ -12,15 +12,17 @@ use types::{Oid, SqlError};
 
 use crate::services::Services;
 
-/// How long a login waits for commits of other nodes: longer than an election.
+/// How long a login waits for local storage to apply the commits of other nodes. It is longer than
+/// a Raft election takes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The shorter timeout that applies while storage has not advanced since such a wait failed.
+/// Replaces `CATCH_UP_TIMEOUT` after a login's wait has timed out, until storage advances again.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Directory`] that reads the newest catalog.
 pub struct CatalogDirectory {
     services: Arc<Services>,
-    /// The watermark after the last wait, if that failed.
+    /// If a login's last wait for storage to catch up has failed, the watermark at the end of that
+    /// wait.
     stalled_at: Arc<Mutex<Option<Timestamp>>>,
 }
 

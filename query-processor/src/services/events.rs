@@ -22,9 +22,9 @@ const FORMAT: u8 = 1;
 const KEPT_EVENTS: usize = 10_000;
 /// How long an event is shown: 90 days.
 const KEPT_MICROSECONDS: i64 = 90 * 24 * 3_600 * 1_000_000;
-/// Longer descriptions are cut.
+/// The longest event description. Longer ones are truncated.
 const DESCRIPTION_BYTES: usize = 1_000;
-/// Events deleted in one transaction.
+/// The most expired events that are deleted in one transaction.
 const EXPIRY_BATCH: usize = 1_000;
 
 /// The two parts of the event log. Each has its own size limit, so that the many DDL events of a
@@ -39,7 +39,7 @@ pub enum Log {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the event happened, in microseconds since 2000-01-01 UTC.
     pub happened_at: i64,
     pub kind: String,
     /// The node that the event concerns, or that ran the statement.
@@ -48,7 +48,7 @@ pub struct Event {
     pub description: String,
 }
 
-/// The role that ran a statement, with the names as they were then.
+/// The role that ran a statement, with the names that the role and the database had at that time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     pub role: Oid,
@@ -88,7 +88,7 @@ impl Log {
         Write { key: self.key(happened_at, unique), value: None, class: None }
     }
 
-    /// Newest first.
+    /// Reads the newest `limit` event rows as of `tau`, newest first.
     fn newest_rows(
         self,
         storage: &dyn ReadStorage,
@@ -109,7 +109,8 @@ impl Log {
         Ok(rows)
     }
 
-    /// Changes when an event is added.
+    /// The key of the newest event as of `tau`. Callers compare it to detect that an event was
+    /// added.
     pub fn newest_key(
         self,
         storage: &dyn ReadStorage,
@@ -118,7 +119,8 @@ impl Log {
         Ok(self.newest_rows(storage, tau, 1)?.pop().map(|row| row.key))
     }
 
-    /// The events within the limits, oldest first, whether or not the others have been deleted yet.
+    /// Reads the events that are within the log's limits on age and count, oldest first. Other
+    /// events are left out even if they have not been deleted yet.
     pub fn read(
         self,
         storage: &dyn ReadStorage,
@@ -134,7 +136,8 @@ impl Log {
         rows[..kept(&rows, now)].iter().rev().map(decode).collect()
     }
 
-    /// Deletes the next batch of events beyond the limits; empty if there are none.
+    /// The writes that delete the next batch of events beyond the log's limits on age and count.
+    /// Empty if there are no such events.
     pub fn expiry_batch(
         self,
         storage: &dyn ReadStorage,
@@ -147,7 +150,8 @@ impl Log {
     }
 }
 
-/// How many of the rows, given newest first, are within the limits.
+/// How many of the event rows, given newest first, are within the event log's limits on age and
+/// count.
 fn kept(rows: &[StoredRow], now: i64) -> usize {
     let is_recent = |row: &StoredRow| {
         let time = row.key.get(PREFIX_BYTES..).and_then(|columns| columns.first_chunk());

@@ -14,7 +14,8 @@ use protocol::threshold::Threshold;
 
 /// How long a key stays hot after its last conflict or wait.
 const HOT_FOR: Duration = Duration::from_secs(2);
-/// Further keys get no hot-key queue; their conflicts are detected only at COMMIT.
+/// The most keys that are tracked as hot. Further keys get no hot-key queue; their conflicts are
+/// detected only at COMMIT.
 const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
 
 #[derive(Default)]
@@ -30,7 +31,8 @@ impl HotKeys {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// A transaction lost a conflict on `key`, or waited for it.
+    /// Marks `key` as hot. Called when a transaction has lost a conflict on the key, or has waited
+    /// for it.
     pub fn note_contention(&self, key: &Bytes) {
         let mut keys = self.keys.lock();
         if keys.len() >= MAXIMUM_KEYS.get() {

@@ -19,7 +19,7 @@ use crate::services::outcome::{self, Xid, XidAllocator};
 use crate::services::temporary_tables::TemporaryTables;
 use crate::services::{Services, interruptible};
 
-/// OIDs reserved at a time. The unused ones are lost when the process exits.
+/// How many OIDs are reserved at a time. The unused ones are lost when the process exits.
 const BLOCK: Threshold = Threshold::new(1_024, 4..=64);
 
 /// The reserved block of OIDs.
@@ -35,7 +35,7 @@ fn key() -> Bytes {
     Bytes::from(key)
 }
 
-/// Allocates a new storage id for a table's rows, in the same home region.
+/// Allocates a new storage id for a table's rows. The new id has the same home region as `table`.
 pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> {
     renumbered(table, allocate(services)?).ok_or_else(|| {
         let message = "out of storage ids for tables with a home region";

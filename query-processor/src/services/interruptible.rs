@@ -37,8 +37,8 @@ pub async fn wait<T>(
     }
 }
 
-/// As [`wait`], without the cost of a timer, for a future that wakes its task at least every
-/// [`POLL_INTERVAL`].
+/// Awaits `future` until `check` fails, like [`wait`], but without the cost of a timer. The future
+/// must wake its task at least every [`POLL_INTERVAL`].
 pub fn check_on_wake<T>(
     mut future: Pin<&mut impl Future<Output = SqlResult<T>>>,
     check: impl Fn() -> SqlResult<()>,
@@ -53,7 +53,7 @@ pub fn check_on_wake<T>(
     })
 }
 
-/// As [`wait`], for a commit that is under way.
+/// Awaits the outcome of a submitted commit until `check` reports an interrupt, like [`wait`].
 pub async fn commit(
     mut acknowledgement: Acknowledgement,
     check: impl Fn() -> SqlResult<()>,
@@ -80,8 +80,8 @@ pub fn check_thread() -> SqlResult<()> {
     }
 }
 
-/// As [`Services::block_on`]. A commit that the future has submitted may still happen after an
-/// interrupt.
+/// Blocks on `future` like [`Services::block_on`], but fails if the statement is interrupted. A
+/// commit that the future has submitted may still take effect after that.
 pub fn block_on<T>(
     services: &Services,
     future: impl Future<Output = SqlResult<T>>,
@@ -89,8 +89,8 @@ pub fn block_on<T>(
     services.block_on(wait(pin!(future), check_thread))?
 }
 
-/// Locks a mutex whose holder may be waiting for a commit. The commit needs the runtime's workers,
-/// so this never blocks one.
+/// Locks a mutex without blocking a worker thread of the runtime. The mutex's holder may be waiting
+/// for a commit, and that commit needs the workers to make progress.
 pub fn lock<T>(mutex: &Mutex<T>) -> SqlResult<MutexGuard<'_, T>> {
     if let Some(guard) = mutex.try_lock() {
         return Ok(guard);

@@ -182,7 +182,7 @@ impl Services {
         Err(error)
     }
 
-    /// Microseconds since 2000-01-01 UTC.
+    /// The current time in microseconds since 2000-01-01 UTC.
     pub fn now(&self) -> i64 {
         micros_of(self.clock.time_of_day())
     }
@@ -218,13 +218,14 @@ impl Services {
     }
 }
 
-/// The key that makes garbage collection of the prefix `rows` conflict with the transaction that
-/// committed those rows ahead. Both lock it when they commit.
+/// The key that makes the garbage collection of the key prefix `rows` conflict with the transaction
+/// that committed those rows ahead. The garbage collector and that transaction both lock this key
+/// when they commit.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
     [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }
 
-/// Microseconds since 2000-01-01 UTC, as SQL counts.
+/// Converts a timestamp to microseconds since 2000-01-01 UTC, the representation of SQL timestamps.
 pub fn micros_of(timestamp: Timestamp) -> i64 {
     i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - EPOCH_DIFFERENCE
 }

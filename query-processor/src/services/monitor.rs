@@ -26,10 +26,12 @@ pub trait Monitor: Send + Sync {
     /// Rows written through this node since the table's last ANALYZE.
     fn changed_rows(&self, table: TableId) -> u64;
 
-    /// Subtracts the changes that an ANALYZE has seen.
+    /// Subtracts `rows`, the changes that an ANALYZE has covered, from the table's count of changed
+    /// rows.
     fn forget_changed_rows(&self, table: TableId, rows: u64);
 
-    /// Counts the rows of a commit. If it returns `Some`, pass that to [`Monitor::commit_decided`].
+    /// Counts the rows that a submitted commit writes. If the result is `Some`, the caller must
+    /// pass it to [`Monitor::commit_decided`].
     fn commit_submitted(
         &self,
         services: &Services,

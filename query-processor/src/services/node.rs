@@ -50,13 +50,14 @@ impl Default for ProcessorConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
     pub node: u32,
-    /// Unique among the node's incarnations.
+    /// Distinguishes this start of the node from all its other starts.
     pub number: u64,
 }
 
 /// The query processor's interface to its node.
 pub trait NodeView: Send + Sync {
-    /// The node's incarnation. Called only in the node's own process.
+    /// Identifies the node and its current start, which changes with each restart. Called only in
+    /// the node's own process.
     fn start(&self) -> Start {
         Start { node: self.number(), number: 0 }
     }
@@ -84,8 +85,8 @@ pub trait NodeView: Send + Sync {
         ClusterVersion::LATEST
     }
 
-    /// Whether other nodes commit too. Then local storage may lack commits that they have
-    /// acknowledged, and a new transaction waits for those.
+    /// Whether other nodes commit transactions too. If so, local storage may lack commits that
+    /// those nodes have acknowledged, and a new transaction must wait until it has them.
     fn others_commit(&self) -> bool {
         false
     }
@@ -102,7 +103,8 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// Rises with each switchover or failover. Called only in the node's own process.
+    /// The epoch of the global database, which rises with each switchover or failover. Called only
+    /// in the node's own process.
     fn epoch(&self) -> u64 {
         1
     }
@@ -129,7 +131,7 @@ pub trait NodeView: Send + Sync {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct TransactionLimits {
     pub written_bytes: usize,
-    /// Memory for writes and locks, above which they spill.
+    /// How much memory a transaction's writes and locks may use before they spill to disk.
     pub memory_bytes: usize,
     /// Whether the transaction may spill its writes to disk. True for client transactions from
     /// cluster version 2 on. All other transactions must fit in one journal entry.

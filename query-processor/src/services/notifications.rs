@@ -39,7 +39,8 @@ use crate::wire::Notification;
 
 /// How often storage is polled for the notifications of other nodes.
 const POLL: Duration = Duration::from_millis(50);
-/// A commit becomes visible within this time after its notification key was generated, or never.
+/// The longest time between the generation of a notification row's key and its commit becoming
+/// visible. A commit that is not visible by then never will be.
 const WINDOW: Duration = Duration::from_secs(60);
 /// How long notification rows are retained.
 const KEPT: Duration = Duration::from_secs(180);
@@ -50,9 +51,10 @@ const CLEANED_ROWS: usize = 10_000;
 /// terminated.
 const MAXIMUM_WAITING: usize = 100_000;
 const MAXIMUM_WAITING_BYTES: usize = 64 << 20;
-/// A row's header: the transaction id, a process id and a database OID.
+/// The size of the header of a stored notification row: the transaction id, a process id and a
+/// database OID.
 const HEADER_BYTES: usize = 24;
-/// Rows read at once.
+/// How many notification rows are read from storage at a time.
 const BATCH: Threshold = Threshold::new(256, 1..=8);
 
 const _: () = assert!(KEPT.as_secs() > WINDOW.as_secs());
@@ -67,7 +69,8 @@ pub enum ListenAction {
 
 #[derive(Default)]
 struct MailboxState {
-    /// Each channel with the timestamp after which its notifications are delivered.
+    /// The channels that the session listens on, each with the timestamp after which its
+    /// notifications are delivered.
     channels: BTreeMap<String, Timestamp>,
     queue: VecDeque<Notification>,
     bytes: usize,
@@ -151,7 +154,7 @@ impl Mailbox {
 
 #[derive(Default)]
 struct Pump {
-    /// Keys of rows that were delivered, as far back as [`WINDOW`].
+    /// The keys of the notification rows that were already delivered within the last [`WINDOW`].
     handled: BTreeSet<Bytes>,
     cleaned: Option<Instant>,
 }
@@ -161,7 +164,8 @@ struct Pump {
 pub struct Notifications {
     listeners: DashMap<i32, Arc<Mailbox>>,
     pump: tokio::sync::Mutex<Pump>,
-    /// Keys of this node's commits that are not delivered yet.
+    /// The keys of the notification rows that this node's commits have written and that are not
+    /// delivered yet.
     pending: Mutex<BTreeSet<Bytes>>,
     polls: AtomicBool,
 }
@@ -240,13 +244,15 @@ pub trait NotificationService: Send + Sync {
     /// Removes a session that has ended.
     fn forget(&self, process_id: i32);
 
-    /// The used fraction of the fullest mailbox.
+    /// How full the fullest session's queue of undelivered notifications is, as a fraction of its
+    /// limit.
     fn usage(&self) -> f64;
 
     /// Announces a commit that writes the notification row `key`.
     fn committing(&self, key: Bytes);
 
-    /// Withdraws [`NotificationService::committing`].
+    /// Reports that the commit announced by [`NotificationService::committing`] for `key` was
+    /// refused, so its notifications will not appear.
     fn refused(&self, key: &Bytes);
 
     /// Delivers the committed notifications that were not delivered yet.
@@ -394,7 +400,8 @@ impl Notifications {
                 pump.handled.insert(key);
                 continue;
             };
-            // The status is still available here: it is retained for longer than `WINDOW`.
+            // Look up the commit timestamp of the notifying transaction. It is still known, because
+            // commit outcomes are retained for longer than `WINDOW`.
             let at = match services.commit.status(id).await {
                 TransactionStatus::Committed { tau_commit } => tau_commit,
                 _ => tau,
@@ -487,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn mailbox_filters_by_channel_database_and_listen_time() {
+    fn notification_queue_filters_by_channel_database_and_listen_time() {
         let mailbox = mailbox(&[("a", 10)]);
         mailbox.put(5, &notification("a", "early"), Timestamp(10));
         mailbox.put(5, &notification("b", "other channel"), Timestamp(11));
@@ -498,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn mailbox_overflow_is_an_error() {
+    fn notification_queue_overflow_is_an_error() {
         let mailbox = mailbox(&[("a", 0)]);
         for _ in 0..=MAXIMUM_WAITING {
             mailbox.put(5, &notification("a", ""), Timestamp(1));

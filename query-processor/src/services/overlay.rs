@@ -12,7 +12,8 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// The most rows that are read ahead because earlier ones were deleted.
+/// The most extra stored rows that the overlay reads at once to make up for rows that its changes
+/// have deleted.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;
@@ -35,10 +36,11 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
     }
 }
 
-/// The request for the stored rows under an overlay. It has no row limit, because the changes may
-/// hide any number of them.
+/// Returns the request for the stored rows that the overlay's changes are merged with. It has no
+/// row limit, because the changes may delete any number of those rows.
 pub fn underlying(request: &ScanRequest) -> ScanRequest {
-    // A scan with a limit does not fill the row cache.
+    // Use `u64::MAX` instead of removing the limit, so that the scan, like any scan with a limit,
+    // does not fill the row cache.
     ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
 }
 
@@ -51,7 +53,7 @@ pub struct Overlay {
     changes: std::iter::Peekable<Changes>,
     request: ScanRequest,
     yielded: u64,
-    /// Stored rows that a change has deleted.
+    /// The number of stored rows that were skipped because a change deletes them.
     hidden: usize,
 }
 

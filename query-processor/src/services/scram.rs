@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verifier_is_salted_parseable_and_kept_as_is() {
+    fn scram_verifier_is_salted_parseable_and_not_hashed_twice() {
         let stored = verifier("s3cret").expect("valid password");
         assert!(ScramVerifier::parse(&stored).is_some() && !stored.contains("s3cret"));
         assert_eq!(verifier(&stored).expect("kept"), stored);

@@ -34,9 +34,9 @@ impl Services {
     /// session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         let snapshot = self.choose_snapshot(age, last_commit).await?;
-        // The check is skipped only for a fresh snapshot on a single-node primary, which cannot be
-        // seeding. A cluster node that believes it is on the primary may have been partitioned
-        // while the role changed.
+        // Check that the cluster was not a standby in the middle of seeding. Only a fresh snapshot
+        // on a single-node primary can skip this: a cluster node that believes it is on the primary
+        // may have been partitioned while the role changed.
         if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
             self.check_not_seeding(snapshot)?;
         }
@@ -48,7 +48,8 @@ impl Services {
     /// a row with an empty name.
     fn check_not_seeding(&self, snapshot: Timestamp) -> SqlResult<()> {
         match self.storage.get(&prefix(REPLICATION_TABLE, PRIMARY_INDEX), snapshot) {
-            // The caller has a better message for a snapshot that is too old.
+            // Ignore `TooOld` here, because the caller reports a snapshot that is too old with a
+            // better message.
             Ok(None) | Err(ReadError::TooOld { .. }) => Ok(()),
             Ok(Some(_)) => Err(SqlError::new(
                 sqlstate::CANNOT_CONNECT_NOW,
@@ -67,8 +68,8 @@ impl Services {
                 Ok(at)
             }
             Age::AtMost(allowed) => {
-                // Announcing the read keeps the watermark advancing, so a recent snapshot is
-                // available if other nodes fail.
+                // Tell the node about this read, although it needs no fresh snapshot. That keeps
+                // the watermark advancing, so a recent snapshot is available if other nodes fail.
                 self.node.reader_begins();
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
@@ -85,8 +86,8 @@ impl Services {
         self.storage.catalog_changed_at() > catalog.access_version()
     }
 
-    /// Brings the privileges in the catalog of a transaction up to date. `age` is that of its
-    /// snapshot.
+    /// Updates `catalog`, the catalog of a transaction, with the newest privileges. `age` is the
+    /// age of that transaction's snapshot.
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
         if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;
@@ -110,12 +111,13 @@ impl Services {
         }
     }
 
-    /// A snapshot at or after `least` that includes every commit acknowledged so far, on any node.
+    /// Returns a snapshot at or after `least` that includes every commit acknowledged so far, on
+    /// any node.
     ///
-    /// On a single node, storage has every acknowledged commit. In a cluster, the true time is at
-    /// most the clock's upper bound, and an acknowledged commit's timestamp is in the past, so
-    /// storage has it once it reaches that bound. The snapshot is no later than the bound, because
-    /// storage may have commits with future timestamps.
+    /// On a single node, storage has every acknowledged commit. In a cluster, an acknowledged
+    /// commit's timestamp is in the past, and so below the upper bound of this node's clock.
+    /// Storage therefore has all such commits once it reaches that bound. The snapshot is no later
+    /// than the bound, because storage may have commits with future timestamps.
     pub async fn fresh_snapshot(&self, least: Timestamp) -> SqlResult<Timestamp> {
         let is_cluster = self.node.others_commit();
         if is_cluster && !self.clock.is_synchronized() {
@@ -199,7 +201,8 @@ pub fn snapshot_name(tau: Timestamp) -> String {
     format!("{:08X}-{:08X}-1", tau.0 >> 32, tau.0 as u32)
 }
 
-/// The snapshot that a name stands for, unless it is in the future of `now`.
+/// Parses the name of an exported snapshot into its timestamp. Returns `None` if the name is
+/// invalid or the timestamp is in the future relative to `now`.
 pub fn parse_snapshot_name(name: &str, now: Timestamp) -> Option<Timestamp> {
     let tau = Timestamp(u64::from_str_radix(&name.strip_suffix("-1")?.replace('-', ""), 16).ok()?);
     // The exporter's clock may be a little ahead.

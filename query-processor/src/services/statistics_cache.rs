@@ -25,13 +25,15 @@ use crate::services::Services;
 use crate::statistics::analyzed::{Analyzed, decode, encode};
 use crate::statistics::growth::TableGrowth;
 
-/// Statistics that another node has gathered are used here after at most this time.
+/// How long statistics are cached. After ANALYZE on another node, this process uses the new
+/// statistics within this time.
 pub const AGE: Duration = Duration::from_secs(10);
 
 /// This process's cache of planner statistics.
 #[derive(Default)]
 pub struct StatisticsCache {
-    /// `None` for a relation without statistics.
+    /// The cached statistics by relation. The value is `None` for a relation that has no
+    /// statistics.
     known: DashMap<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
     pub growth: TableGrowth,
@@ -55,7 +57,7 @@ impl StatisticsCache {
         }
         let found = match read(services, relation) {
             Ok(found) => found.map(Arc::new),
-            // A plan without statistics is better than none.
+            // Log the error and plan without statistics, instead of failing the statement.
             Err(error) => {
                 tracing::warn!(%error, relation, "could not read statistics");
                 None
@@ -107,8 +109,8 @@ impl StatisticsCache {
         Ok(())
     }
 
-    /// Evicts the entries whose stamps differ from storage. Returns the relations that have stored
-    /// statistics.
+    /// Evicts the cached statistics whose version stamp differs from the stored one. Returns the
+    /// relations that have stored statistics.
     pub fn compare(&self, services: &Services) -> SqlResult<Vec<Oid>> {
         let mut stored = std::collections::HashMap::new();
         for row in

@@ -24,19 +24,21 @@ use crate::services::{Services, interruptible};
 /// Table ids in one range.
 const RANGE: u32 = 1 << 16;
 const RANGES: u32 = (u32::MAX - FIRST_TEMPORARY_TABLE) / RANGE + 1;
-/// After the keys of the object counter (0) and of sequences (1).
+/// The byte that begins the keys of reserved table id ranges in `SEQUENCE_TABLE`. 0 is used for the
+/// object counter and 1 for sequences.
 const TAG: u8 = 2;
 
-/// The unused table ids of the node's current range.
+/// Allocates ids for temporary tables. `range` holds the unused ids of the range that this node has
+/// reserved.
 #[derive(Default)]
 pub struct TemporaryTables {
     range: Mutex<Range<u32>>,
 }
 
-/// A range that an earlier incarnation of this node reserved.
+/// A range of temporary table ids that this node reserved before a restart.
 pub struct Abandoned {
     key: Bytes,
-    /// All keys of the range's tables start with it.
+    /// The common key prefix of all tables whose ids are in the range.
     pub prefix: Vec<u8>,
 }
 
@@ -90,8 +92,8 @@ impl TemporaryTables {
                 }),
             )?;
             let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
-            // The last id of a range is unused: for the last range, its keys would have no upper
-            // bound for a scan.
+            // Leave the last id of each range unused. In the last range that id is the largest
+            // possible one, so a scan of its keys would have no upper bound.
             *range = first..first + (RANGE - 1);
         }
         let table = range.start;
@@ -100,7 +102,7 @@ impl TemporaryTables {
     }
 }
 
-/// The ranges that earlier incarnations of this node have left.
+/// The ranges of temporary table ids that this node reserved before a restart and has not freed.
 pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
     let start = services.node.start();
     let (own, of_node) = (owner(start), start.node.to_be_bytes());

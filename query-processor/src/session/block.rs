@@ -26,7 +26,8 @@ pub enum BlockKind {
 /// The state that ROLLBACK TO restores. Most fields are lengths of the block's lists.
 struct Savepoint {
     name: String,
-    /// `None` if the savepoint is older than the snapshot.
+    /// The state of the transaction's writes and locks at the savepoint. `None` if the savepoint
+    /// was set before the transaction took its snapshot.
     mark: Option<Mark>,
     catalog: Option<Arc<Catalog>>,
     setting_mark: usize,
@@ -107,7 +108,8 @@ impl Block {
         self.read_only
     }
 
-    /// How old the snapshot may or must be.
+    /// The requested age of the block's snapshot: current, of bounded staleness, or at a fixed
+    /// timestamp.
     pub fn age(&self) -> Age {
         self.age
     }
@@ -225,8 +227,8 @@ impl Block {
         self.catalog = Some(catalog);
     }
 
-    /// As [`Block::replace_catalog`], and also keeps [`Block::undo_ddl`] from restoring a catalog
-    /// older than this one.
+    /// Replaces the catalog like [`Block::replace_catalog`]. In addition, prevents
+    /// [`Block::undo_ddl`] from restoring a catalog older than this one.
     pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
         self.reloaded_catalog = Some(Arc::clone(&catalog));
         self.replace_catalog(catalog);
@@ -316,8 +318,8 @@ impl Block {
         Ok(())
     }
 
-    /// Rolls back to a savepoint, which remains. Returns its mark for
-    /// [`SessionCell::undo_settings`].
+    /// Rolls back to a savepoint, which stays defined. Returns the position to pass to
+    /// [`SessionCell::undo_settings`] to restore the savepoint's settings.
     pub fn roll_back_to(&mut self, name: &str) -> SqlResult<usize> {
         let position = self.position(name)?;
         self.savepoints.truncate(position + 1);
@@ -327,7 +329,8 @@ impl Block {
                 transaction.roll_back_to(mark);
                 self.catalog = savepoint.catalog.clone();
             }
-            // The savepoint is older than the snapshot: start over.
+            // The savepoint was set before the snapshot was taken. Discard the transaction, so that
+            // the next statement takes a new snapshot.
             (None, Some(_)) => {
                 if let Some(transaction) = self.transaction.take() {
                     transaction.release_locks();
@@ -345,7 +348,8 @@ impl Block {
     }
 }
 
-/// The key prefix that a work item turns into garbage at commit.
+/// The key prefix whose rows become garbage when the DDL that includes `work` commits, if `work`
+/// drops the rows of a table or index.
 fn dropped_prefix(work: &RowWork) -> Option<Vec<u8>> {
     match work {
         RowWork::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),

@@ -16,7 +16,8 @@ pub struct BlockState {
     open: Option<Block>,
     /// The lowest snapshot that the next transaction may take: it must see the session's commits.
     last_commit: Timestamp,
-    /// A READ COMMITTED snapshot was taken for the current message or statement.
+    /// Whether a READ COMMITTED snapshot has already been taken for the current message or
+    /// statement.
     is_snapshot_current: bool,
 }
 
@@ -120,8 +121,9 @@ impl BlockState {
         self.last_commit = self.last_commit.max(tau);
     }
 
-    /// Whether the open transaction must catch up before its next statement: with all commits under
-    /// READ COMMITTED, otherwise with the earlier holders of its advisory locks.
+    /// Whether the open transaction must move its snapshot forward before its next statement. Under
+    /// READ COMMITTED the snapshot must include all commits; otherwise it must include those of the
+    /// sessions that previously held its advisory locks.
     pub fn is_snapshot_behind(&self) -> bool {
         self.transaction().is_some_and(|open| match open.is_read_committed() {
             true => !self.is_snapshot_current,

@@ -33,7 +33,7 @@ use crate::statistics::database::Counter;
 use crate::transaction::staging::StagedCommit;
 use crate::transaction::{Transaction, notify};
 
-/// Registered once, to keep the metric lookup off the commit path.
+/// These counters are registered once, to keep the metric lookup off the commit path.
 static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
     || metrics::counter!("quorate_txn_total", "type" => "ro", "outcome" => "committed"),
 );
@@ -165,7 +165,8 @@ fn fold_notifications(
 async fn deliver_notifications(services: &Arc<Services>) {
     let notifications = Arc::clone(&services.shared.notifications);
     if let Err(error) = notifications.deliver(Arc::clone(services)).await {
-        // The transaction has committed. The next periodic delivery sends them.
+        // Only log the error: the transaction has committed, and the next periodic delivery sends
+        // its notifications.
         tracing::warn!(%error, "could not read notifications");
     }
 }

@@ -24,8 +24,8 @@ use crate::transaction::Transaction;
 const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
 const TRUNCATED: &str = "TRUNCATE TABLE";
 
-/// Writes the descriptors of an evaluated DDL statement and performs its work on rows. Returns the
-/// command tag.
+/// Writes the descriptors of an evaluated DDL statement, and does the work on existing rows that
+/// the statement requires. Returns the command tag.
 pub async fn apply(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
@@ -119,7 +119,8 @@ pub async fn apply_on_commit_actions(
         check_on_commit_of_children(&catalog, &table)?;
         transaction.take_written(&prefix_of(table.table_id));
         if ahead.contains(&prefix_of(table.table_id)) {
-            // Some rows were already committed ahead, so the table gets new storage.
+            // Some of the table's rows were already committed ahead and cannot be discarded, so
+            // empty the table by giving it a new storage id.
             let environment = statement_environment(session).await?;
             let services = Arc::clone(&environment.services);
             let old = table.table_id;
@@ -175,7 +176,8 @@ pub async fn drop_temporary_objects(session: &mut Session) -> SqlResult<()> {
 /// Keeps the key prefixes that may be garbage collected, by removing those inside the session's
 /// temporary tables.
 pub fn collectable_prefixes(cell: &SessionCell, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    // Garbage collection consults the shared catalog, which does not list temporary tables.
+    // The garbage collector consults the shared catalog, which does not list temporary tables, so
+    // it must not be given their prefixes.
     let temporary = cell.temporary.prefixes();
     prefixes.retain(|prefix| !temporary.iter().any(|table| prefix.starts_with(table)));
     prefixes

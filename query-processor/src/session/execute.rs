@@ -1,4 +1,4 @@
-//! Starts and steps planned statements.
+//! Starts planned statements, and fetches their rows in batches.
 
 use std::sync::Arc;
 
@@ -129,8 +129,8 @@ pub async fn next_batch(
     .await
 }
 
-/// Plans and starts a statement. One that changes rows runs to completion before its first row
-/// is returned.
+/// Plans and starts a statement. A statement that changes rows runs to completion before its first
+/// row is returned.
 pub async fn start_planned(
     session: &mut Session,
     prepared: &Arc<Prepared>,
@@ -180,8 +180,9 @@ pub async fn start_plan(
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);
-    // Reads are recorded so that the snapshot can move after a lock wait. A trivial statement that
-    // runs alone takes no lock, so it skips that cost.
+    // Record reads, so that the snapshot can move forward after a lock wait if they are unchanged.
+    // Skip this for a trivial statement that is alone in its query string, because it takes no
+    // lock.
     if !plan.is_trivial || session.simple_query.is_multi_statement() {
         environment.transaction.track_reads();
     }

@@ -14,8 +14,8 @@ pub struct ExtendedQueryState {
 }
 
 impl ExtendedQueryState {
-    /// Lets the next message of the same statement reuse the environment; `None` when the statement
-    /// is over.
+    /// Stores the environment for reuse by the next protocol message of the same statement. Pass
+    /// `None` when the statement is over.
     pub fn keep_environment(&mut self, environment: Option<Arc<StatementEnvironment>>) {
         self.environment = environment;
     }

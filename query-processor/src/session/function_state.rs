@@ -14,7 +14,8 @@ use crate::session::Session;
 pub type FunctionHandler =
     for<'a> fn(&'a mut Session, Request) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// The requests of running functions.
+/// Receives the requests that running functions send to their session, such as to run a utility
+/// statement.
 pub struct FunctionState {
     requests: Requests,
     handler: FunctionHandler,
@@ -43,7 +44,8 @@ impl FunctionState {
         self.depth -= 1;
     }
 
-    /// Whether a request is being served.
+    /// Whether the session is serving a request from a running function, such as a utility
+    /// statement or a cursor operation.
     pub fn is_active(&self) -> bool {
         self.depth > 0
     }

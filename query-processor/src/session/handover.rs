@@ -19,8 +19,8 @@ use crate::session::Session;
 use crate::session::portal::{CursorRows, Portal, PortalState};
 use crate::session::state_sync::assume_state_reported;
 
-/// A session whose held cursors exceed this size cannot move between processes, because its state
-/// is sent as one message.
+/// A session whose WITH HOLD cursors exceed this size cannot move between query processor
+/// processes, because its state is sent as one message.
 pub const MAXIMUM_MOVED_CURSOR_BYTES: usize = 192 << 20;
 
 impl Prepared {
@@ -73,7 +73,8 @@ impl Prepared {
     }
 }
 
-/// Finds a prepared statement in its text, where other statements may surround a PREPARE.
+/// Parses a saved prepared statement again from its text, which may hold several statements. For
+/// one that was created by PREPARE, returns the inner statement.
 fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
     match syntax::parse(&saved.text).ok()?.into_iter().nth(saved.position)?.statement {
         Statement::Prepare(prepare) if saved.from_sql => Some(prepare.statement),

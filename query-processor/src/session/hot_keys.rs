@@ -16,9 +16,10 @@ use crate::transaction::read_set::Comparison;
 /// The most permits that one statement waits for. After that it runs without queueing.
 const MAXIMUM_PERMITS: usize = 16;
 
-/// Runs a DML statement while some keys are hot. Each time it is about to write one, it is
-/// undone, waits for the key's permit, moves its snapshot past the earlier holders and runs
-/// again. The client sees nothing until it ends.
+/// Runs a DML statement while some keys are hot (contended). Whenever the statement is about to
+/// write a hot key, it is undone, waits for the key's permit, moves its snapshot past the commits
+/// of the permit's earlier holders, and runs again. The client sees nothing until the statement
+/// ends.
 pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
     // An open cursor reads from the old snapshot, so the snapshot must not move.
     let has_cursors = session.portals.has_running();

@@ -22,8 +22,8 @@ use crate::session::table_locks::order_against_ddl;
 use crate::transaction::Transaction;
 use crate::transaction::staging::StagedCommit;
 
-/// Stages a large transaction. It waits for table leases first, because a staged transaction
-/// must not block on others.
+/// Stages a large transaction. Waits for the DDL leases on its tables first, because a transaction
+/// must not wait for other transactions once it is staged.
 pub async fn stage_commit(
     session: &mut Session,
     transaction: &Arc<Transaction>,
@@ -39,15 +39,17 @@ pub async fn stage_commit(
     run_blocking(session, move || transaction.stage(&services)).await
 }
 
-/// Commits a [`Transaction::reclaim_probe`].
+/// Checks that the garbage collector has not deleted the rows that the transaction committed ahead,
+/// by committing its [`Transaction::reclaim_probe`].
 pub async fn check_not_reclaimed(
     services: &Services,
     transaction: &Transaction,
     probe: CommitRequest,
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
-    // `commit_ahead` revalidates the probe in storage if its snapshot is too old. That finds the
-    // garbage collector's deletion only if all nodes write the lock log, which `may_spill` implies.
+    // If the probe's snapshot is too old for the adjudicators, `commit_ahead` revalidates the probe
+    // against storage. Revalidation detects that the garbage collector has deleted the
+    // transaction's rows only if all nodes write the lock log, which `may_spill` implies.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),
@@ -71,7 +73,8 @@ pub async fn resolve_staged(session: &mut Session, mut staged: StagedCommit, tau
     }
 }
 
-/// Ends the session if its temporary tables cannot be brought to the committed state.
+/// Applies a committed large transaction's writes to its temporary tables. If that fails,
+/// terminates the session.
 async fn apply_temporary_writes(session: &mut Session, claims: Claims) {
     let services = Arc::clone(&session.services);
     let applied = runtime::spawn_blocking(move || temporary::apply(&services, claims));
@@ -105,7 +108,8 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// The data needed to revalidate the request; `None` if some node may not log its locks.
+/// The information needed to revalidate the request against storage. `None` if revalidation is
+/// impossible, because some node may not write the lock log.
 pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,

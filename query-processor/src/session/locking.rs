@@ -38,8 +38,8 @@ use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
-/// COMMIT validates up to this many claims on the connection task, if the transaction is also
-/// younger than a second.
+/// The most keys and ranges that a READ COMMITTED transaction validates directly on the connection
+/// task at COMMIT. This also requires that the transaction is younger than a second.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 /// Gives a READ COMMITTED transaction a snapshot with everything that was acknowledged so far.
@@ -76,8 +76,9 @@ pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlRe
     Ok(())
 }
 
-/// Moves a statement that has not run, or was undone, past the commits that it waited for. Returns
-/// a new environment if the catalog has changed.
+/// After a lock wait, moves the statement's snapshot past the commits of the transactions that it
+/// waited for. The statement must not have run yet, or must have been undone. Returns a new
+/// environment if the catalog has changed.
 pub async fn catch_up_statement(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -97,9 +98,10 @@ pub async fn catch_up_statement(
     replace_environment(session, environment).await.map(Some)
 }
 
-/// Moves a REPEATABLE READ or SERIALIZABLE transaction past DDL on a table that it is about to
-/// write, which would fail its COMMIT. `None` if the transaction has written, or has read something
-/// that changed.
+/// Moves the snapshot of a REPEATABLE READ or SERIALIZABLE transaction past concurrent DDL on a
+/// table that it is about to write, because that DDL would fail its COMMIT. Returns the new
+/// environment, or `None` if the transaction has already written, or has read something that has
+/// changed.
 async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,
@@ -180,7 +182,8 @@ async fn run_attempt(
     bound: BoundPlan,
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
-    // For a function's cursor, an undo must keep the writes of the calling statement.
+    // If a function runs this query through a cursor, suspend the statement that called the
+    // function, so that undoing the query keeps that statement's writes.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
     let start = begin_attempt(
@@ -272,7 +275,8 @@ pub(super) async fn validate_statements(
     for (since, tables) in tables {
         let mut probe =
             request_at(new_commit_id(session.services.clock.now().latest), since, Vec::new());
-        // Fresh tables hold only rows that this transaction has committed ahead.
+        // Skip fresh tables: the only commits to them are this transaction's own rows that were
+        // committed ahead.
         let shared = tables.into_iter().filter(|table| !transaction.is_fresh_table(*table));
         probe.ranges.extend(shared.map(rows_of));
         if probe.ranges.is_empty() {

@@ -81,7 +81,8 @@ pub struct Session {
     pub log: StatementLog,
     /// The state with which the session arrived. The components hold the parts that change.
     initial_state: Box<SessionState>,
-    /// Set in a query processor process, whose node keeps a copy of the session state.
+    /// Reports changes of the session state to the node, which keeps a copy. Set only in a query
+    /// processor child process.
     reporter: Option<StateReporter>,
 }
 
@@ -145,7 +146,8 @@ impl Session {
         self.initial_state.process_id
     }
 
-    /// Between transactions, sets `in_hot_standby` and with it the default access mode.
+    /// Updates `in_hot_standby`, and with it the default access mode, from the cluster's current
+    /// role. Does nothing inside a transaction.
     pub fn follow_cluster_role(&self) {
         if !self.block.is_open() {
             self.cell.set_standby(self.services.node.is_standby());
@@ -198,8 +200,8 @@ impl Session {
         }
     }
 
-    /// Restarts the memory charge and `statement_timeout`, and reads the connection's settings
-    /// again.
+    /// Starts the memory accounting and `statement_timeout` afresh for a new statement, and reloads
+    /// the connection's copy of the settings.
     pub fn restart_limits(&mut self) {
         let (timeout, settings) = self
             .cell

@@ -12,10 +12,11 @@ use std::time::Duration;
 /// The longest execution that counts as short. Debug builds are ten times slower.
 const SHORT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10 } else { 1 });
 
-/// The placement of one execution. By default it runs on a worker thread.
+/// Decides whether one execution of a statement runs on the connection's thread or on a worker
+/// thread. The default is a worker thread.
 #[derive(Clone, Default)]
 pub struct Placement {
-    /// Shared by all executions of the statement.
+    /// Whether the statement's last execution was short. Shared by all executions of the statement.
     was_short: Option<Arc<AtomicBool>>,
     is_inline: bool,
     spent: Duration,
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn placement_is_inline_only_after_a_complete_short_execution() {
+    fn statement_runs_on_the_connection_thread_only_after_a_short_execution() {
         let history = Arc::default();
         let mut first = Placement::by_history(&history);
         first.record_batch(SHORT / 4, false);

@@ -23,17 +23,19 @@ pub struct Portal {
     pub parameters: Vec<Datum>,
     pub formats: Vec<i16>,
     pub state: PortalState,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the portal was created, in microseconds since 2000-01-01 UTC.
     pub created_at: i64,
-    /// Made by DECLARE.
+    /// Whether the portal was created by DECLARE CURSOR.
     pub is_cursor: bool,
     /// The number of rows returned so far, which is the cursor's position.
     pub position: u64,
     /// The rows that a cursor has read.
     pub buffer: Option<CursorRows>,
-    /// For `WHERE CURRENT OF`: the tables whose row keys follow the visible columns.
+    /// For `WHERE CURRENT OF`: the tables whose row keys are appended, as hidden columns, to each
+    /// row of the cursor.
     pub tables: Vec<Oid>,
-    /// How many savepoints were open at its creation. A rollback to one of them closes it.
+    /// How many savepoints were open when the portal was created. A rollback to one of them closes
+    /// the portal.
     pub savepoint_depth: usize,
 }
 
@@ -166,7 +168,8 @@ impl Portals {
         self.generated_names
     }
 
-    /// Continues the numbering of the previous query processor.
+    /// Restores the counter for generated portal names after the session has moved from another
+    /// query processor.
     pub fn restore_generated_names(&mut self, count: u64) {
         self.generated_names = count;
     }
@@ -179,11 +182,12 @@ pub struct CursorRows {
     pub bytes: usize,
     pub scrolls: bool,
     pub hold: bool,
-    /// The transaction that declared it has committed.
+    /// Whether the transaction that declared the cursor has committed.
     pub committed: bool,
-    /// Old rows may be evicted: the cursor was declared without SCROLL and WITH HOLD.
+    /// Whether rows that the cursor has passed may be evicted. True if the cursor has neither
+    /// SCROLL nor WITH HOLD.
     pub is_window: bool,
-    /// How many rows came before `rows`.
+    /// The number of rows before `rows` that were evicted from the buffer.
     pub evicted: i64,
     /// The snapshot of the query.
     pub snapshot: Timestamp,
@@ -212,7 +216,7 @@ pub enum PortalState {
     Running(Box<Running>),
     /// All rows have been returned.
     Finished,
-    /// Its statement raised an error.
+    /// The portal's statement has raised an error.
     Failed,
 }
 
@@ -228,8 +232,8 @@ pub struct Running {
 pub enum Source {
     /// The mutex is never locked. It only makes a portal `Sync`, which `Execution` is not.
     Plan { execution: Box<Mutex<Execution>>, kind: StatementKind, placement: Placement },
-    /// Buffered rows, as of SHOW, EXPLAIN or RETURNING. With `counts`, the row count is appended to
-    /// `tag`.
+    /// Rows that are already in memory, such as the result of SHOW, EXPLAIN or RETURNING. If
+    /// `counts` is set, the row count is appended to `tag`.
     Rows { rows: VecDeque<Row>, tag: String, counts: bool },
 }
 
@@ -281,7 +285,8 @@ impl Source {
         }
     }
 
-    /// Whether the next step runs on the connection's own task.
+    /// Whether the next batch of rows is computed on the connection's own task instead of a worker
+    /// thread.
     pub fn is_inline(&self) -> bool {
         match self {
             Source::Plan { placement, .. } => placement.is_inline(),

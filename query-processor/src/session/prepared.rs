@@ -15,7 +15,8 @@ use crate::session::portal::Portals;
 #[derive(Default)]
 pub struct PreparedStatements {
     by_name: BTreeMap<String, Arc<Prepared>>,
-    /// The names changed since the last state report. Tracked only in a query processor process.
+    /// The names of the statements that have changed since the session state was last reported to
+    /// the node. Tracked only in a query processor child process.
     changed: Option<BTreeSet<String>>,
 }
 
@@ -71,15 +72,16 @@ impl PreparedStatements {
         }
     }
 
-    /// Forgets the changes, because the node already has all statements.
+    /// Clears the set of changed statements. Called when the node already has a copy of all of
+    /// them.
     pub(super) fn mark_reported(&mut self) {
         if let Some(changed) = &mut self.changed {
             changed.clear();
         }
     }
 
-    /// Takes the statements changed since the last report, in serialized form. `None` marks a
-    /// removed one.
+    /// Takes the prepared statements that have changed since they were last reported to the node,
+    /// in serialized form. `None` marks a removed statement.
     pub(super) fn take_changed(&mut self) -> Vec<(String, Option<PreparedStatement>)> {
         let changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
         let entry = |name: String| {
@@ -90,8 +92,8 @@ impl PreparedStatements {
     }
 }
 
-/// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the cell, where a running
-/// statement can read them.
+/// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the `SessionCell`, where a
+/// running statement can read them.
 pub fn publish_system_views(cell: &SessionCell, prepared: &PreparedStatements, portals: &Portals) {
     let prepared = prepared.iter().filter(|(name, _)| !name.is_empty());
     let rows = prepared.map(|(name, prepared)| catalog::PreparedRow {

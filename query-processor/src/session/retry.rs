@@ -26,14 +26,15 @@ use crate::session::client::Client;
 /// conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// This many retries caused by concurrent DDL cost as much as one ordinary retry, because each
-/// migration in a series may abort the same writer once.
+/// How many retries caused by concurrent DDL use up as much of the retry budget as one ordinary
+/// retry. They are cheaper because each migration in a series may abort the same writer once.
 const DDL_RETRIES: u32 = 10;
 
 /// The retry budget of one transaction, from which [`RetryState::take_cost`] is subtracted.
 pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
-/// A transaction that begins this soon after a conflict counts as the retry.
+/// A transaction that begins within this time after its session lost a conflict is assumed to be
+/// the retry of the failed transaction.
 const RETRY_WINDOW: Duration = Duration::from_millis(500);
 /// A transaction that begins this soon after its session's DDL was rejected counts as the retry of
 /// that DDL.
@@ -52,7 +53,7 @@ pub struct RetryableStatement {
 /// Whether a rollback undoes all effects of the statement.
 pub fn is_retryable(statement: &Statement) -> bool {
     match statement {
-        // A procedure may commit.
+        // CALL is never retried, because the procedure may already have committed part of its work.
         Statement::Call(_) => false,
         _ => prepared::is_planned(statement) || ddl::is_ddl(statement),
     }
@@ -65,7 +66,8 @@ pub fn may_retry_after(cell: &SessionCell, client: &Client, error: &SqlError) ->
         && !client.is_disconnected()
 }
 
-/// Remembers the only statement since the last Sync for a retry, if its commit can fail.
+/// Remembers a statement so that it can be retried if its commit fails at Sync. It must be the only
+/// statement since the last Sync. Does nothing if the transaction has only read.
 pub fn remember_for_retry(
     session: &mut Session,
     prepared: &Arc<Prepared>,
@@ -88,7 +90,8 @@ pub fn remember_for_retry(
 pub struct RetryState {
     /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
-    /// The table locks and time of the last rejected DDL.
+    /// The table lock ids of the session's last DDL whose commit was refused, and when it was
+    /// refused.
     ddl_locks: Option<(BTreeSet<TableId>, Instant)>,
     /// The last commit was rejected because of another transaction's DDL.
     lost_to_ddl: bool,
@@ -103,7 +106,8 @@ impl RetryState {
         self.conflict = Some((key, Instant::now()));
     }
 
-    /// The key of a recent conflict. The retry queues on it before it takes its snapshot.
+    /// Takes the key on which the session's last commit conflicted, if that was recent. The retry
+    /// joins that key's hot-key queue before it takes its snapshot.
     pub fn take_conflict_key(&mut self) -> Option<Bytes> {
         let (key, at) = self.conflict.take()?;
         (at.elapsed() < RETRY_WINDOW).then_some(key)

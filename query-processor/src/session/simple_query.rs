@@ -27,7 +27,8 @@ impl SimpleQueryState {
         self.is_multi_statement
     }
 
-    /// Holds back the tag if it must wait for the commit. Returns whether it did.
+    /// Holds back the command tag of the query string's last statement, which must not be sent
+    /// before the commit. Returns whether the tag was held back.
     pub fn defer_tag(&mut self, tag: &str) -> bool {
         if self.is_last_statement {
             self.deferred_tag = Some(tag.to_owned());

@@ -45,8 +45,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && transaction.take_refreshes()
         && !session.portals.has_running()
     {
-        // Move the snapshot past the commits of the lock's earlier holders, unless they changed
-        // something that this transaction has read.
+        // Move the snapshot past the commits of the sessions that held a lock before this
+        // transaction got it, unless they changed something that this transaction has read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
     }
@@ -54,7 +54,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     if environment.transaction.is_locking() {
         return Ok(environment);
     }
-    // A transaction that begins just after a conflict is probably the retry.
+    // A transaction that begins just after its session lost a conflict is probably the retry. Wait
+    // in the conflicting key's hot-key queue first.
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {
         Box::pin(session.client.wait_for_lock(refresh_with_permits(&environment, &[key]))).await?;
     }
@@ -124,7 +125,8 @@ fn new_environment(
 ) -> SqlResult<Arc<StatementEnvironment>> {
     let (services, cell) = (Arc::clone(&session.services), Arc::clone(&session.cell));
     let block = session.block.get_mut().expect("a block is open");
-    // A fresh snapshot already includes every acknowledged change of privileges.
+    // Update the privileges, unless the snapshot is current and was just taken: it then already
+    // includes every acknowledged change of privileges.
     if !is_first || block.age() != Age::Now {
         block.refresh_privileges(&services)?;
     }
@@ -164,8 +166,8 @@ pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool 
     block.get().is_some_and(|block| !block.defines_temporary()) && !portals.has_running()
 }
 
-/// Whether a statement may be retried because it failed with a snapshot older than its lock
-/// horizon.
+/// Whether a failed statement may be retried because its snapshot was too old to include the
+/// commits of earlier holders of its advisory locks.
 pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
     let transaction = session.block.transaction();
     may_retry_after(&session.cell, &session.client, error)
@@ -178,8 +180,8 @@ pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironme
     environment.catalog_pin.set_free(!functions.is_active());
 }
 
-/// Catches up with advisory locks, or under READ COMMITTED with all commits. No statement that
-/// uses relations may be running.
+/// Moves the snapshot past the commits of the earlier holders of the transaction's advisory locks
+/// or, under READ COMMITTED, past all commits. No statement that uses relations may be running.
 pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
     let Some((transaction, catalog)) =
         session.block.transaction().cloned().zip(session.block.catalog().cloned())

@@ -35,13 +35,14 @@ use crate::session::commit::finish_implicit;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum AsOf {
     Relative(Interval),
-    /// Microseconds since 2000-01-01 UTC.
+    /// A timestamp in microseconds since 2000-01-01 UTC.
     Instant(i64),
-    /// Nanoseconds since 1970, as `sys.nodes` and CockroachDB's clocks count.
+    /// A timestamp in nanoseconds since 1970, the format that `sys.nodes` and CockroachDB use.
     Nanos(u64),
 }
 
-/// Chooses the age of the block's snapshot, before a statement takes it.
+/// Decides whether the block's snapshot is current, of bounded staleness or AS OF SYSTEM TIME.
+/// Called before a statement takes the snapshot.
 pub async fn choose_age(session: &mut Session, statement: &Statement) -> SqlResult<()> {
     let as_of = statement.as_of();
     let max_staleness = session.cell.with_settings(|settings| settings.max_staleness_millis());
@@ -61,16 +62,17 @@ pub async fn choose_age(session: &mut Session, statement: &Statement) -> SqlResu
             block.set_age(Age::AtMost(Duration::from_millis(max_staleness)));
             block.make_read_only();
         }
-        // A write that follows a stale read in the same implicit block needs a transaction of
-        // its own.
+        // End the implicit block before a statement that may write, because the block's earlier
+        // read used a stale snapshot.
         (_, Age::AtMost(_)) if !only_reads => finish_implicit(session).await?,
         _ => {}
     }
     Ok(())
 }
 
-/// Whether the open transaction changes privileges or a sequence, which other nodes use without
-/// taking a fresh snapshot.
+/// Whether the commit must wait until all nodes have applied it. This is needed if the open
+/// transaction changes privileges or a sequence, because other nodes use those without taking a
+/// fresh snapshot.
 pub fn must_reach_all_nodes(services: &Services, block: &BlockState) -> bool {
     let block = block.get().filter(|block| !block.changed_objects().is_empty());
     let Some(block) = block.filter(|_| services.node.others_commit()) else {
@@ -91,7 +93,7 @@ pub fn must_reach_all_nodes(services: &Services, block: &BlockState) -> bool {
 
 /// Waits until every reachable node has applied the session's last commit.
 pub async fn reach_all_nodes(services: &Arc<Services>, block: &BlockState) {
-    // The transaction has committed, whatever the replies are.
+    // Ignore the replies: the transaction has committed even if some node does not answer.
     let _ = services.ask_cluster(Request::CatchUp(block.last_commit())).await;
 }
 
@@ -114,7 +116,8 @@ fn begin_as_of(session: &mut Session, expression: &Expr) -> SqlResult<()> {
     Ok(())
 }
 
-/// `BEGIN AS OF SYSTEM TIME`, `SET TRANSACTION AS OF SYSTEM TIME`.
+/// Makes the transaction read at a past time, for `BEGIN AS OF SYSTEM TIME` and `SET TRANSACTION AS
+/// OF SYSTEM TIME`.
 pub fn set_as_of(session: &mut Session, expression: &Expr) -> SqlResult<()> {
     let at = as_of_timestamp(session, expression)?;
     let block = session.ensure_block();
@@ -176,8 +179,8 @@ fn not_constant(expression: &Expr) -> SqlError {
     .at(location_of(expression))
 }
 
-/// Evaluates the usual forms only, because there is no snapshot yet in which to look up functions
-/// and operators.
+/// Evaluates the argument of AS OF SYSTEM TIME. Only the common forms of expression are supported,
+/// because there is no snapshot yet in which to look up functions and operators.
 fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<AsOf> {
     let located = |error: SqlError| error.at(location_of(expression));
     match expression {
@@ -233,7 +236,8 @@ fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<AsOf> {
     }
 }
 
-/// `-5s` is an interval, `1766092800000000000` is in nanoseconds, and anything else is a timestamp.
+/// Parses a string argument of AS OF SYSTEM TIME: an interval such as `-5s`, a number of
+/// nanoseconds such as `1766092800000000000`, or else a timestamp.
 fn from_text(text: &str, input: &InputContext<'_>) -> SqlResult<AsOf> {
     let text = text.trim();
     if let Ok(nanos) = text.parse::<u64>()

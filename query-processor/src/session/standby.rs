@@ -39,8 +39,8 @@ pub fn with_primary_hint(services: &Services, error: &SqlError) -> Option<SqlErr
     Some(error.clone().hint(hint))
 }
 
-/// Waits while all standbys lag by more than the RPO limit. Nothing is submitted yet, so an
-/// interrupt is a plain abort.
+/// Waits while all standbys lag by more than the RPO limit. The commit has not been submitted yet,
+/// so an interrupt simply aborts the transaction.
 pub async fn wait_for_standby(
     services: &Services,
     governor: &Governor,

@@ -78,8 +78,8 @@ pub fn node_tracks_temporary_tables(session: &Session) -> bool {
     session.reporter.as_ref().is_some_and(is_current)
 }
 
-/// Queues a state update that goes to the node with the next output. Called when the session is
-/// idle at a boundary.
+/// Queues an update of the session state, which is sent to the node with the next output. Called
+/// when the session is idle between transactions.
 pub fn report_state(session: &mut Session) {
     let Some(reporter) = &mut session.reporter else { return };
     let taken = reporter.slot.received() - session.client.unread() as u64;
@@ -104,7 +104,7 @@ pub fn report_state(session: &mut Session) {
     reporter.slot.put(StateUpdate {
         taken,
         last_commit: session.block.last_commit(),
-        // The channel fills this in.
+        // The channel that sends the update to the node sets the number of commits.
         commits: 0,
         settings,
         prepared: session.prepared.take_changed(),
@@ -120,11 +120,12 @@ pub fn report_state(session: &mut Session) {
 /// The changes of an idle session's state since its previous report.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateUpdate {
-    /// The client's bytes consumed since the session came to this query processor.
+    /// The number of bytes of client input that the session has consumed since it came to this
+    /// query processor.
     pub taken: u64,
     pub last_commit: Timestamp,
-    /// The number of commits that the query processor had requested, which includes all of this
-    /// session's.
+    /// The number of commits that the query processor process had submitted when it sent this
+    /// update. They include all commits of this session.
     pub commits: u64,
     pub settings: Option<ChangedSettings>,
     /// The changed prepared statements. `None` marks a removed one.
@@ -138,7 +139,8 @@ pub struct StateUpdate {
     pub last_statement: Option<LastStatement>,
 }
 
-/// The rows of a held cursor are sent once.
+/// The change of a WITH HOLD cursor in a state report. The first report sends the cursor with its
+/// rows; later ones send only its position.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CursorUpdate {
     Declared(Box<HeldCursor>),
@@ -191,7 +193,8 @@ impl StateUpdate {
     }
 }
 
-/// Passes a state update from the session to its channel, and the count of received bytes back.
+/// State shared between a session and its connection to the node. The session puts its state
+/// updates here, and reads the number of bytes that the connection has received.
 #[derive(Default)]
 pub struct Slot(Mutex<Inner>);
 
@@ -206,7 +209,7 @@ impl Slot {
         self.0.lock().update = Some(update);
     }
 
-    /// The client's bytes received so far.
+    /// The number of bytes of client input received so far.
     pub fn received(&self) -> u64 {
         self.0.lock().received
     }

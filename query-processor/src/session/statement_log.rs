@@ -125,7 +125,8 @@ impl StatementLog {
 
     pub fn error(&self, settings: &ConnectionSettings, error: &SqlError, text: &str) {
         if settings.logging.logs_error(error.fields().severity) {
-            // The message may quote the statement.
+            // Omit the error message if the statement may contain a secret, because the message may
+            // quote the statement.
             let message = if is_sensitive(text) { "" } else { error.message() };
             self.write(format_args!("error {}: {message}", error.sqlstate()), Some(text), None);
         }

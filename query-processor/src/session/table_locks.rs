@@ -30,7 +30,8 @@ use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
 /// The first and the longest interval between two polls of the leases.
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
-/// Leases are released in the background, so even NOWAIT allows time for that.
+/// How long even a NOWAIT request waits for a DDL lease. Leases are released in the background, so
+/// one may briefly outlast its transaction.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 const BARRIER_ATTEMPTS: usize = 10;
@@ -42,7 +43,7 @@ pub enum Wait {
     No,
 }
 
-/// The result of asking for a lease.
+/// The result of asking for a DDL lease on tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Locked {
     SameCatalog,
@@ -78,8 +79,8 @@ impl Poller<'_> {
     }
 }
 
-/// Makes writers of the locked tables wait, and advances the snapshot past their last commit if
-/// possible.
+/// Takes a DDL lease on the tables of `locks`, which makes their writers wait at COMMIT. If
+/// possible, moves the snapshot past the last commit of those writers.
 pub async fn lease_tables(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -87,7 +88,8 @@ pub async fn lease_tables(
     wait: Wait,
 ) -> SqlResult<Locked> {
     let ids = environment.transaction.tables.unleased(locks);
-    // A read-only transaction may be a historical read, and keeps its snapshot.
+    // Take no lease in a read-only transaction: it may be a historical read, whose snapshot must
+    // not move.
     if ids.is_empty()
         || environment.modes.is_read_only()
         || environment.transaction.is_snapshot_fixed()
@@ -97,7 +99,7 @@ pub async fn lease_tables(
     lease_ids(session, environment, ids, wait).await
 }
 
-/// As [`lease_tables`], for lock ids.
+/// Takes a DDL lease like [`lease_tables`], given the tables' lock ids.
 pub async fn lease_ids(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -169,8 +171,8 @@ pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
 }
 
-/// Adds the table-level checks to a commit, and waits until no other transaction has leased its
-/// tables.
+/// Adds the table-level conflict checks to a commit request, and waits until no other transaction
+/// holds a DDL lease on the request's tables.
 pub async fn order_against_ddl(
     session: &mut Session,
     transaction: &Transaction,
@@ -182,7 +184,8 @@ pub async fn order_against_ddl(
         return Ok(());
     }
     metrics::counter!("quorate_table_lock_waits_total").increment(1);
-    // The lease's holder may be queued for the hot keys that this transaction holds.
+    // Release the hot-key permits before waiting for the DDL lease. The lease's holder may be
+    // queued for those keys, which would be a deadlock.
     transaction.locks.release_permits();
     let environment = Box::pin(statement_environment(session)).await?;
     let mut poller = Poller::new(&environment);
@@ -213,8 +216,8 @@ pub fn note_refusal(
     )
 }
 
-/// Whether another transaction has leased a table of the commit, or an online rewrite is about to
-/// replace one.
+/// Whether the commit must wait: another transaction holds a DDL lease on one of its tables, or an
+/// online rewrite is about to replace the rows of one.
 fn must_wait(
     services: &Services,
     catalog: &Catalog,
@@ -235,7 +238,7 @@ fn must_wait(
     Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
 }
 
-/// A commit without writes that claims `ids`.
+/// A commit request without writes that claims the table lock ids `ids`, as DDL does.
 fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     CommitRequest {
         id: TransactionId(Uuid::now_v7()),
@@ -248,8 +251,9 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     }
 }
 
-/// Commits an empty claim of `ids` and returns its timestamp. After it, only transactions that have
-/// seen the lease can commit on `ids`. Returns `None` if every attempt fails.
+/// Commits a transaction that writes no rows but claims the table lock ids `ids`, and returns its
+/// timestamp. From then on, only transactions that have seen the DDL lease can commit on those
+/// tables. Returns `None` if every try fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
@@ -260,11 +264,11 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
     Ok(None)
 }
 
-/// As [`barrier`], but returns `None` unless the catalog and everything that the transaction has
-/// read are unchanged at the barrier's timestamp.
+/// Commits a [`barrier`] that also validates the transaction: returns `None` unless the catalog and
+/// everything that the transaction has read are unchanged at the barrier's timestamp.
 ///
-/// The claim and the validation are one commit. A separate claim would abort this transaction too
-/// if its snapshot could not then be moved past that claim.
+/// The barrier and the validation must be one commit. A separate barrier would abort this
+/// transaction too if its snapshot could not then be moved past that barrier.
 async fn validating_barrier(
     environment: &StatementEnvironment,
     ids: &BTreeSet<TableId>,
@@ -272,8 +276,9 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // The claim of an earlier lease holder already conflicts with this snapshot, so committing
-        // the barrier separately does no further harm.
+        // The refusal means that an earlier DDL transaction's claim already conflicts with this
+        // snapshot. So it does no further harm to commit the barrier on its own, and then to
+        // validate in a second commit.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())
@@ -287,7 +292,8 @@ fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Co
     let mut request = claim(transaction.tau_start(), ids);
     transaction.note_probe(request.id);
     request.checks = transaction.checks_of_system_writes();
-    // Secondary index entries are not adjudicated, so a range counts as a read of its whole table.
+    // Adjudicators do not check secondary index entries for conflicts, so a scanned range counts as
+    // a read of its whole table.
     let scanned = match transaction.recorded_reads() {
         Some((keys, range_starts)) => {
             let read = |key| Check { key, class: ConflictClass::Read };

@@ -164,11 +164,12 @@ pub struct Modes {
     is_locking: bool,
 }
 
-/// `quorate.concurrency` together with the isolation level.
+/// The concurrency control of a transaction, as determined by `quorate.concurrency` and the
+/// isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concurrency {
     Optimistic,
-    /// Locking, with one snapshot.
+    /// Locking mode, with one snapshot for the whole transaction.
     Locking,
     /// Locking, with a snapshot for each statement.
     ReadCommitted,
@@ -188,7 +189,7 @@ pub struct Settings {
     modes: Modes,
     connection: ConnectionSettings,
     is_replica: bool,
-    /// The cluster is not the primary, which overrides `in_hot_standby`.
+    /// Whether the cluster is not the primary. If so, `in_hot_standby` reads as `on`.
     is_standby: bool,
     work_mem_bytes: usize,
     /// Incremented by every change.
@@ -221,7 +222,8 @@ impl Settings {
         self.statement_timeout_millis
     }
 
-    /// Zero means that only the node's limit on transaction age applies.
+    /// The session's transaction timeout. Zero means that only the node's limit on transaction age
+    /// applies.
     pub fn transaction_timeout_millis(&self) -> u64 {
         self.transaction_timeout_millis
     }
@@ -372,11 +374,11 @@ impl Settings {
 
     /// Validates a value, and returns the setting's canonical name and the value's canonical text.
     pub fn check(name: &str, value: &str, superuser: bool) -> SqlResult<(String, String)> {
-        // SHOW knows this setting, but it is not in `SETTINGS`.
+        // Handle `is_superuser` separately: SHOW knows it, but it is not in `SETTINGS`.
         if name.eq_ignore_ascii_case("is_superuser") {
             return Err(cannot_change("parameter \"is_superuser\" cannot be changed".to_owned()));
         }
-        // Dumps of PostgreSQL 11 and earlier set it.
+        // Accept `default_with_oids = false`, because dumps of PostgreSQL 11 and earlier set it.
         if name.eq_ignore_ascii_case("default_with_oids") {
             return match parse_bool(value) {
                 Some(false) => Ok((name.to_ascii_lowercase(), "off".to_owned())),
@@ -442,8 +444,8 @@ impl Settings {
             Some(value) => self.values.insert(name.to_owned(), value),
             None => self.values.remove(name),
         };
-        // BEGIN and set_config change modes and custom settings in every transaction, and no cached
-        // value depends on them.
+        // Skip `refresh` for transaction modes and custom settings: no cached value depends on
+        // them, and BEGIN and `set_config` may change them in every transaction.
         if MODES.contains(&name) || find(name).is_none() {
             self.epoch += 1;
             return before;

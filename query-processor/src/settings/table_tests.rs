@@ -1,4 +1,5 @@
-//! No parameter is accepted and silently ignored: the table, the code and the manual must agree.
+//! Tests that no configuration parameter is accepted and silently ignored: the table of settings,
+//! the code and the manual must agree.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ fn source(path: &Path) -> String {
 }
 
 #[test]
-fn every_applied_parameter_is_read() {
+fn every_setting_declared_effective_is_read_by_the_code() {
     let source =
         ["sql", "query-processor", "libs/types"].map(|at| source(&root().join(at))).concat();
     for setting in SETTINGS.iter().filter(|setting| setting.effect == Effect::Applied) {
@@ -39,7 +40,7 @@ fn every_applied_parameter_is_read() {
 }
 
 #[test]
-fn the_manual_lists_every_settable_parameter_under_its_effect() {
+fn manual_lists_every_setting_as_applied_restricted_or_ignored() {
     let manual = std::fs::read_to_string(root().join("docs/reference/settings.md"))
         .expect("the page exists");
     for (heading, effect) in [

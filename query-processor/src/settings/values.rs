@@ -29,7 +29,8 @@ fn invalid_number(setting: &Setting, value: &str) -> SqlError {
     }
 }
 
-/// Formats a range bound. A large one gets six significant digits, as with C's `%g`.
+/// Formats the minimum or maximum of a setting. A large number gets six significant digits, as with
+/// C's `%g`.
 fn short_number(number: f64) -> String {
     if number.abs() < 1e15 {
         return format!("{number}");
@@ -194,7 +195,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
                 false => Err(invalid(setting, &value)),
             }
         }
-        // A configuration that a user has created is resolved when it is used.
+        // Only built-in configurations are qualified here. The name of a user-defined one is kept
+        // as it is, and resolved when it is used.
         "default_text_search_config" => {
             let is_built_in = value == "simple"
                 || functions::bodies::text_search::LANGUAGES
@@ -248,8 +250,7 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
     }
 }
 
-/// Whether `value` looks like a locale name, such as `C` or `de_DE.UTF-8`. Messages are always in
-/// English.
+/// Whether `value` looks like a locale name, such as `C` or `de_DE.UTF-8`.
 fn is_locale(value: &str) -> bool {
     let base = value.split(['.', '@']).next().unwrap_or_default();
     let (language, country) = base.split_once('_').unwrap_or((base, "XX"));
@@ -278,7 +279,7 @@ fn zone_of_hours(value: &str) -> Option<String> {
     Some(format!("<{sign}{digits}>{opposite}{digits}"))
 }
 
-/// A number in the largest unit that divides it, as SHOW prints.
+/// Formats a setting's value in the largest unit that divides it evenly, as SHOW does.
 pub fn with_unit(value: &str, unit: &str) -> String {
     let Ok(number) = value.parse::<i64>() else {
         return if unit.is_empty() { value.to_owned() } else { format!("{value}{unit}") };

@@ -61,7 +61,8 @@ pub async fn declare_cursor(
     let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
-    // A query that locks rows gets no fast-start plan, which would lock them one at a time.
+    // `is_cursor` asks for a plan that returns its first rows early. Do not request that for a
+    // query that locks rows, because such a plan would lock them one at a time.
     prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
     let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
     if plan.ctes.iter().any(|cte| cte.modifies) {
@@ -103,8 +104,8 @@ pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResul
     let mut portal =
         session.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
     if !portal.is_cursor {
-        // Execute messages also advance this portal without buffering rows, so the buffer
-        // starts empty.
+        // Earlier Execute messages may have advanced this portal without buffering its rows. Start
+        // with an empty buffer, and count those rows as evicted.
         portal.buffer = Some(CursorRows {
             is_window: true,
             evicted: portal.position as i64,
@@ -198,8 +199,8 @@ async fn read_rows(
     Ok(())
 }
 
-/// Opens a function's cursor over rows read at `snapshot`. The only column of the reply is
-/// named after the cursor.
+/// Opens a cursor for a function, over rows read at `snapshot`. The reply carries the cursor's name
+/// as the name of its only column.
 pub fn open_for_function(
     session: &mut Session,
     opened: NewCursor,

@@ -65,8 +65,8 @@ pub(super) async fn run_ddl(
             .await
             .map(UtilityResult::Tag);
     }
-    // TRUNCATE has passed its checks. BEFORE triggers run first and may run DDL, so it is
-    // evaluated again after them.
+    // Fire the BEFORE triggers now that TRUNCATE has passed its checks. They may run DDL, so the
+    // TRUNCATE is evaluated again afterwards.
     effects.notices.into_iter().for_each(|notice| session.cell.notice(notice));
     let tables = with_triggers.clone();
     run_blocking(session, move || truncate::before(&environment, &tables)).await?;
@@ -118,7 +118,8 @@ async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResul
             Some(_) => Vec::new(),
             None => jobs_for(session, statement, &environment, &effects)?,
         };
-        // A short autocommit statement tries without a lease. Its retry takes one.
+        // DDL that is the only statement of its transaction and scans few rows first runs without a
+        // DDL lease. If that fails, its retry takes the lease.
         let must_lease = !is_sole_statement(session)
             || locking_ddl_needs_lease(&mut session.retry, &environment.transaction);
         if jobs.is_empty() && (must_lease || scans_many_rows(&environment, &effects)?) {
@@ -149,8 +150,8 @@ fn check_database_ddl(session: &Session, statement: &Statement) -> SqlResult<()>
     Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
 }
 
-/// A deferred check names its row by key, so it would not find the row in a rewritten or dropped
-/// table.
+/// Rejects DDL that rewrites or drops a table with pending deferred checks. A deferred check
+/// identifies its row by key, so it would no longer find the row.
 fn require_no_pending_checks(
     environment: &StatementEnvironment,
     effects: &DdlEffects,

@@ -1,8 +1,8 @@
 //! `DETACH PARTITION … CONCURRENTLY`, in two transactions.
 //!
-//! The first commits the new definitions without excluding writers. The second waits for the
-//! writers of the detached table and claims it, so that no transaction with the old definitions can
-//! commit rows there after the statement has returned.
+//! The first transaction commits the new definitions without excluding writers. The second waits
+//! for the writers of the detached table and then claims that table at COMMIT. Thus no transaction
+//! with the old definitions can commit rows to it after the statement has returned.
 
 use std::sync::Arc;
 
@@ -50,8 +50,8 @@ async fn exclude_earlier_writers(session: &mut Session, table: Oid) -> SqlResult
             let message = "could not exclude the writers of the detached partition";
             return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
         };
-        // Writers that wait for the table lock must get a snapshot after the barrier, or they would
-        // conflict with it.
+        // Writers that wait for the table lock must get a snapshot after the barrier commit at
+        // `tau`, or they would conflict with that commit.
         transaction.locks.raise_horizon(tau);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
         session.block.advance_last_commit(tau);

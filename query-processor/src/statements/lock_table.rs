@@ -48,7 +48,7 @@ fn schema_use(mode: LockMode, table: TableId) -> Option<SchemaUse> {
     })
 }
 
-/// Any of these privileges allows the mode.
+/// The privileges, as ACL letters, of which a role needs at least one to lock a table in `mode`.
 fn privileges(mode: LockMode) -> &'static str {
     match mode {
         LockMode::AccessShare => "rawdD",
@@ -178,8 +178,9 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
     }
 }
 
-/// Enforces SHARE or SHARE UPDATE EXCLUSIVE without claiming the table's definition. That claim
-/// would abort other holders of SHARE, and the writers that SHARE UPDATE EXCLUSIVE allows.
+/// Enforces LOCK TABLE in SHARE or SHARE UPDATE EXCLUSIVE mode at COMMIT, without treating the lock
+/// as a change of the table's definition. Such a change would abort other holders of SHARE, and the
+/// writers that SHARE UPDATE EXCLUSIVE allows.
 fn claim_without_excluding(
     environment: &StatementEnvironment,
     relations: &[Arc<Relation>],
@@ -191,7 +192,8 @@ fn claim_without_excluding(
         if mode == Mode::TableShare {
             transaction.guard_table(relation.table_id);
         } else if !environment.modes.is_read_only() {
-            // No index has the number zero, so the key stands for the table.
+            // Lock the key prefix of index number zero. No index has that number, so the key can
+            // stand for the whole table.
             let key = bytes::Bytes::copy_from_slice(&protocol::key::prefix(relation.table_id, 0));
             environment.lock_keys(std::slice::from_ref(&key), Mode::Update)?;
             transaction.check(Check { key, class: ConflictClass::Exclusive });

@@ -80,8 +80,8 @@ pub fn jobs_for(
     environment: &StatementEnvironment,
     effects: &DdlEffects,
 ) -> SqlResult<Vec<Job>> {
-    // In a locking transaction, blocking DDL uses no job. Writers wait for its table lock, and a
-    // job's commits would abort them.
+    // In locking mode, DDL without CONCURRENTLY or ASYNC uses no background job. Writers wait for
+    // the statement's table lock, and a job's commits would abort them.
     let holds_locks =
         environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
     if !is_sole_statement(session) || holds_locks {
@@ -135,7 +135,7 @@ pub fn jobs_for(
             .any(|index| index.is_vector() && jobs.iter().any(|job| job.object == index.oid)),
         _ => false,
     });
-    // A change to a table and its descendants must be atomic.
+    // Use no job for a change to a table and its descendants, because that change must be atomic.
     let has_descendants = effects.changes.iter().any(|change| match change {
         DescriptorChange::Put(Descriptor::Relation(relation)) => {
             relation.is_partitioned() || relation.has_children() && effects.changes.len() > 1
@@ -157,7 +157,8 @@ pub async fn run_ddl_online(
 ) -> SqlResult<UtilityResult> {
     let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
     let tag = match rewritten {
-        // A rewrite changes the definition only after it has written the new rows.
+        // A table rewrite leaves the definition unchanged for now; its job changes it after writing
+        // the new rows.
         Some(job) => {
             let others = job_record::read(&session.services, job.object)?;
             if others.is_some_and(|others| others.state == State::Running) {
@@ -223,8 +224,8 @@ fn describe(environment: &StatementEnvironment, job: &Job) -> SqlResult<String> 
     }
 }
 
-/// Removes the work on rows from `effects`, and marks the jobs' indexes and constraints as not yet
-/// valid.
+/// Removes the work on existing rows from `effects`, because `jobs` will do it in the background.
+/// Marks the jobs' indexes and constraints as not yet valid.
 fn defer_to_jobs(effects: &mut DdlEffects, jobs: &[Job]) {
     effects.work.clear();
     let is_pending = |object: Oid| jobs.iter().any(|job| job.object == object);

@@ -102,7 +102,8 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
     tag("SET")
 }
 
-/// The configuration's qualified name, which a later change of `search_path` does not affect.
+/// Resolves the name of a text search configuration to its schema-qualified name, which a later
+/// change of `search_path` does not affect.
 fn text_search_configuration(session: &Session, name: &str) -> SqlResult<String> {
     let catalog = session.current_catalog()?;
     let path = catalog.complete_path(&session.cell.current_role(&catalog).search_path);

@@ -86,7 +86,8 @@ fn set_transaction(session: &mut Session, modes: &[TransactionMode]) -> SqlResul
         let message = "SET TRANSACTION can only be used in transaction blocks";
         session.cell.notice(warning(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
     }
-    // The modes also apply to the implicit block of a query string or a pipeline.
+    // Open an implicit block if needed, so that the modes apply to the rest of the query string or
+    // pipeline.
     session.ensure_block();
     apply_modes(session, modes)?;
     tag("SET")

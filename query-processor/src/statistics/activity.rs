@@ -74,7 +74,8 @@ impl LiveSession {
         }
     }
 
-    /// Called when the session ends or moves to another query processor.
+    /// Adds the session's remaining time to its database's counters. Called when the session ends
+    /// or moves to another query processor.
     pub fn ended(&self, now: i64) {
         self.count_time(&mut self.current.lock(), now);
     }
@@ -117,7 +118,8 @@ impl LiveSession {
         self.current.lock().transaction_number = number;
     }
 
-    /// `kind` is the `wait_event` of `pg_stat_activity`.
+    /// Records the kind of lock that the session is waiting for, which `pg_stat_activity` shows as
+    /// `wait_event`.
     pub fn set_awaited_lock(&self, kind: Option<&'static str>) {
         self.current.lock().awaited_lock = kind;
     }

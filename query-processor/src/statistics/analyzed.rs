@@ -16,7 +16,7 @@ use types::Datum;
 
 /// The current format version. Version 1 has no extended statistics.
 const FORMAT: u8 = 2;
-/// Larger values are omitted from the statistics, as in PostgreSQL.
+/// The largest value that is kept in the statistics. Larger values are omitted, as in PostgreSQL.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// The statistics of one relation.
@@ -24,7 +24,7 @@ const VALUE_BYTES_MAX: usize = 1_024;
 pub struct Analyzed {
     pub statistics: Arc<Statistics>,
     pub times: Times,
-    /// Differs between any two runs of ANALYZE.
+    /// Identifies the ANALYZE that produced these statistics. Every ANALYZE gets a different stamp.
     pub stamp: u64,
 }
 
@@ -111,7 +111,8 @@ fn put_columns(columns: &[AttributeNumber], bytes: &mut Vec<u8>) {
     columns.iter().for_each(|column| bytes.put_i16(*column));
 }
 
-/// A group has at most eight columns, so every count fits in 16 bits.
+/// Encodes one group of extended statistics. A group has at most eight columns, so every count fits
+/// in 16 bits.
 fn encode_group(group: &GroupStatistics, bytes: &mut Vec<u8>) {
     bytes.put_u32(group.object);
     put_columns(&group.columns, bytes);
@@ -223,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statistics_round_trip_and_reject_corrupt_input() {
+    fn planner_statistics_encoding_round_trips_and_rejects_corrupt_input() {
         let column = ColumnStatistics {
             attribute: 3,
             null_fraction: 0.25,
@@ -274,7 +275,7 @@ mod tests {
             assert!(decode(&bytes[..length]).is_none(), "{length}");
         }
         assert!(decode(&[&[FORMAT + 1], &bytes[1..]].concat()).is_none());
-        // Format version 1 has no groups.
+        // Format version 1 has no extended statistics (`groups`).
         let read = decode(&[&[1], &bytes[1..]].concat()).expect("format 1 is readable");
         assert_eq!((read.statistics.columns.len(), read.statistics.groups.len()), (1, 0));
     }

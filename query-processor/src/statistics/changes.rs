@@ -7,7 +7,8 @@ use protocol::key::{
 };
 use protocol::transaction::CommitRequest;
 
-/// Auto-analyze skips system tables, and temporary tables, which only their session can analyze.
+/// Whether changes to the table are counted for auto-analyze. System tables are not counted, nor
+/// are temporary tables, which only their session can analyze.
 fn is_counted(table: TableId) -> bool {
     (FIRST_USER_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0)
 }

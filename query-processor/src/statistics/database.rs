@@ -8,9 +8,10 @@ use types::{Datum, Row, Severity, SqlError, sqlstate};
 pub enum Counter {
     Commits,
     Rollbacks,
-    /// Rows of sequential scans and entries of index scans.
+    /// The number of rows that sequential scans have read, plus the entries that index scans have
+    /// read.
     RowsReturned,
-    /// Rows of index scans.
+    /// The number of rows that index scans have read.
     RowsFetched,
     RowsInserted,
     RowsUpdated,

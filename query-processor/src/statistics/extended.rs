@@ -98,7 +98,8 @@ fn most_common(
     let mut order: Vec<usize> = (0..together.sizes.len()).collect();
     order.sort_by_key(|group| (std::cmp::Reverse(together.sizes[*group]), *group));
     order.truncate(target);
-    // The frequency of a rarer combination would have a relative error above 20 %.
+    // Keep only the combinations that occur often enough in the sample for their estimated
+    // frequency to have a relative error of at most 20 %.
     let least = n * (total - n) / (total - n + 0.04 * n * (total - 1.0)).max(1.0);
     order.retain(|group| f64::from(together.sizes[*group]) >= least);
     let combination = |group: usize| {
@@ -152,7 +153,7 @@ pub fn gather(
     let positions: Vec<usize> =
         statistics.columns.iter().map(|number| *number as usize - 1).collect();
     let total = (total as f64).max(rows.len() as f64);
-    // `groups` is indexed by a bit set of columns.
+    // `groups[set]` holds the sampled rows grouped by the columns in the bit set `set`.
     let no_columns =
         Groups { group: vec![0; rows.len()], sizes: vec![rows.len() as u32], first: vec![0] };
     let mut groups = vec![no_columns];
@@ -207,14 +208,14 @@ mod tests {
     }
 
     #[test]
-    fn dependency_degree_counts_rows_of_unsplit_groups() {
+    fn functional_dependency_degree_is_the_fraction_of_rows_that_satisfy_it() {
         let (groups, _) = groups(&[(1, 10), (1, 10), (2, 10), (3, 20), (3, 21), (4, 20)]);
         let sizes: Vec<usize> = groups.iter().map(|group| group.sizes.len()).collect();
         assert_eq!(sizes, [0, 4, 2 + 1, 5]);
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
-        // The dependency holds for all rows but the two with 3.
+        // The first column determines the second, except in the two rows that begin with 3.
         near(groups[1].dependency_degree(&groups[3]), 4.0 / 6.0);
-        // The reverse dependency holds only for the row with 21.
+        // The second column determines the first only in the row `(3, 21)`.
         near(groups[2].dependency_degree(&groups[3]), 1.0 / 6.0);
     }
 

@@ -17,8 +17,8 @@ use types::Oid;
 const MAXIMUM_TABLES: usize = 100_000;
 /// Cached plans are invalidated when a table has doubled and has gained at least this many rows.
 const MINIMUM_GROWTH_ROWS: i64 = 64;
-/// Sentinels for `outdated_at`: the table has had no plan yet, or none since its plans were
-/// invalidated.
+/// Special values of `outdated_at`. `NO_PLAN`: no statement on the table has been planned yet.
+/// `OUTDATED`: none has been planned since the table's plans were invalidated.
 const NO_PLAN: i64 = i64::MAX;
 const OUTDATED: i64 = i64::MAX - 1;
 
@@ -36,7 +36,7 @@ struct Growth {
     /// The row count of the last ANALYZE, as last reported by the planner.
     analyzed: AtomicI64,
     added: AtomicI64,
-    /// The value of `added` at which the oldest plan is outdated.
+    /// The value of `added` at which the table has outgrown the oldest of its cached plans.
     outdated_at: AtomicI64,
 }
 
@@ -46,8 +46,8 @@ impl TableGrowth {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// Returns the rows added since ANALYZE counted `analyzed`, and records that a new plan depends
-    /// on this size.
+    /// Returns the number of rows added since ANALYZE counted `analyzed` rows, and records that a
+    /// new plan depends on this table size.
     pub fn added_for_plan(&self, table: Table, analyzed: i64) -> i64 {
         self.with(table, |growth| {
             let added = growth.added.load(Ordering::Relaxed).max(0);
@@ -69,7 +69,8 @@ impl TableGrowth {
     /// Records the number of rows that a full scan read.
     pub fn note_scanned(&self, table: Table, rows: i64) {
         self.with(table, |growth| {
-            // `analyzed` is known only if the table was planned since the last ANALYZE.
+            // `growth.analyzed`, the row count from the statistics, is set only if a statement on
+            // the table was planned since the last ANALYZE.
             if growth.outdated_at.load(Ordering::Relaxed) != NO_PLAN {
                 let added = rows - growth.analyzed.load(Ordering::Relaxed);
                 growth.added.fetch_max(added, Ordering::Relaxed);
@@ -78,7 +79,7 @@ impl TableGrowth {
         });
     }
 
-    /// Called when the relation has new statistics.
+    /// Resets the growth count of a relation. Called when the relation has new statistics.
     pub fn forget(&self, relation: Oid) {
         self.tables.write().remove(&relation);
         self.epoch.fetch_add(1, Ordering::Relaxed);
@@ -123,7 +124,7 @@ mod tests {
     const TABLE: Table = (20_000, TableId(100));
 
     #[test]
-    fn growth_invalidates_plans_once_per_doubling() {
+    fn table_growth_invalidates_cached_plans_once_per_doubling() {
         let growth = TableGrowth::default();
         for row in 0..4_096 {
             assert_eq!(growth.added_for_plan(TABLE, 0), row);
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn balanced_inserts_and_deletes_keep_plans() {
+    fn balanced_inserts_and_deletes_keep_cached_plans() {
         let growth = TableGrowth::default();
         growth.added_for_plan(TABLE, 10);
         for _ in 0..1_000 {
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn full_scan_detects_growth_from_other_nodes() {
+    fn full_scan_detects_table_growth_from_other_nodes() {
         let growth = TableGrowth::default();
         growth.note_scanned(TABLE, 1_000);
         assert_eq!(growth.added_for_plan(TABLE, 1_000), 0);

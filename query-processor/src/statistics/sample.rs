@@ -18,13 +18,13 @@ use crate::statistics::extended;
 
 /// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
-/// Most common values and histogram bounds kept per column.
+/// How many most common values and histogram bounds are kept per column.
 const TARGET: usize = 100;
 
 /// Whether a row belongs to a sample of one row in 2^`halvings`. The choice is deterministic but
 /// pseudo-random, so adjacent rows are sampled independently.
 fn is_sampled(row: u64, halvings: u32) -> bool {
-    // Steele, Lea and Flood's SplitMix64.
+    // Hash the row number with SplitMix64 (Steele, Lea and Flood).
     let mut mixed = row.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -101,7 +101,8 @@ impl Sample {
                 .find(|group| group.object == oid && group.expression().is_none())
                 .cloned()
         };
-        // Expression statistics are carried over, because only a session can evaluate expressions.
+        // Keep the previous statistics on expressions instead of recomputing them, because only a
+        // session can evaluate expressions.
         let earlier = before.iter().flat_map(|before| &before.groups);
         let of_expressions = earlier.filter(|group| {
             group.expression().is_some() && catalog.statistics(group.object).is_some()
@@ -138,7 +139,7 @@ fn average_width(values: &[&Datum]) -> f64 {
         encoding::write_datum(value, &mut bytes);
         count += 1;
     }
-    // Excludes the type tag, which takes one byte.
+    // Subtract the one-byte type tag that the encoding adds to each value.
     (bytes.len() as f64 / f64::from(count.max(1)) - 1.0).max(1.0).round()
 }
 

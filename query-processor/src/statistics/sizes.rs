@@ -17,10 +17,11 @@ const REUSE_FACTOR: u32 = 100;
 const LARGE_BYTES: u64 = 1 << 20;
 const ESTIMATE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// A table and an index number, or `None` for the table's rows.
+/// Identifies what a size belongs to: a table and one of its index numbers, or `None` for the
+/// table's rows.
 type Key = (TableId, Option<u16>);
 
-/// Sizes in bytes, and when they expire.
+/// A cache of the sizes of tables and indexes in bytes, each with the time at which it expires.
 #[derive(Default)]
 pub struct RecentSizes(DashMap<Key, (u64, Instant)>);
 
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_size_measurement_is_cached_until_it_expires() {
+    fn slow_table_size_measurement_is_cached_until_it_expires() {
         let (sizes, key) = (RecentSizes::default(), (TableId(100), None));
         let slow = || {
             let begun = Instant::now();

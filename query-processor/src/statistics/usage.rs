@@ -21,7 +21,7 @@ use super::sizes::{RecentEstimates, RecentSizes};
 const MAXIMUM_STATEMENTS: usize = 5_000;
 /// The number of statements evicted at a time.
 const EVICTION_BATCH: usize = MAXIMUM_STATEMENTS / 20;
-/// Longer statement texts are truncated.
+/// The longest statement text that is kept. Longer texts are truncated.
 const MAXIMUM_TEXT_BYTES: usize = 16 << 10;
 
 /// The key of a `pg_stat_statements` entry. The text has placeholders in place of constants.
@@ -86,13 +86,13 @@ impl Counters {
 /// The access counters of a table or an index. The write counters of an index stay zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelationUse {
-    /// For a table, only sequential scans count.
+    /// The number of scans. For a table, only sequential scans count.
     pub scans: u64,
     pub rows_read: u64,
     pub inserted: u64,
     pub updated: u64,
     pub deleted: u64,
-    /// Microseconds since 2000-01-01 UTC; 0 is never.
+    /// When the relation was last scanned, in microseconds since 2000-01-01 UTC; 0 means never.
     pub last_scan: i64,
 }
 
@@ -113,7 +113,7 @@ pub struct Usage {
     statements: DashMap<Statement, Arc<Counters>>,
     relations: DashMap<Oid, RelationUse>,
     databases: DashMap<Oid, Arc<DatabaseCounters>>,
-    /// When `pg_stat_reset` last ran; 0 is never.
+    /// When `pg_stat_reset` last ran; 0 means never.
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
     estimates: RecentEstimates,
@@ -147,7 +147,8 @@ impl Usage {
     pub fn counters(&self, user: Oid, database: Oid, text: &str) -> Arc<Counters> {
         let text = text.trim_matches(|c: char| c.is_whitespace() || c == ';');
         let text = &text[..text.floor_char_boundary(MAXIMUM_TEXT_BYTES)];
-        // BEGIN and COMMIT are frequent, and have no constants to replace.
+        // Skip normalization for one-word statements such as BEGIN and COMMIT, which are frequent
+        // and have no constants to replace.
         let is_one_word = text.bytes().all(|byte| byte.is_ascii_alphabetic());
         let text = if is_one_word { text.to_owned() } else { syntax::normalize::normalize(text) };
         self.counters_of(Statement { user, database, text })
@@ -328,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_differing_in_constants_share_an_entry() {
+    fn pg_stat_statements_groups_statements_that_differ_in_constants() {
         let usage = Usage::default();
         usage.counters(10, 5, "select 1").add(Duration::from_millis(2), 1);
         usage.counters(10, 5, "select 23").add(Duration::from_millis(4), 1);
@@ -343,14 +344,15 @@ mod tests {
             Datum::Float8(value) => value,
             _ => panic!("{:?}", own[at]),
         };
-        // calls, total, min, max, mean, standard deviation, rows
+        // The columns are: calls; total, minimum, maximum, mean and standard deviation of the time;
+        // rows.
         assert_eq!([11, 12, 13, 14, 15, 16, 17].map(number), [2.0, 6.0, 2.0, 4.0, 3.0, 1.0, 2.0]);
         usage.forget_statements(11, 0, 0, 7);
         assert_eq!(usage.rows("pg_stat_statements").expect("known").len(), 1);
     }
 
     #[test]
-    fn child_process_counts_are_merged_once() {
+    fn statistics_from_a_query_processor_process_are_counted_once() {
         let (child, node) = (Usage::default(), Usage::default());
         let counters = child.counters(10, 5, "select 1");
         for _ in 0..3 {
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn least_frequent_statements_are_evicted() {
+    fn pg_stat_statements_evicts_the_least_frequent_statements() {
         let usage = Usage::default();
         for number in 0..MAXIMUM_STATEMENTS {
             let counters = usage.counters(10, 5, &format!("select a{number}"));

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn deltas_of_one_row_are_summed() {
+    fn buffered_deltas_of_one_row_are_summed() {
         let both = added(1, 5).after(Some(&added(1, -7)));
         assert_eq!(both.deltas, [Delta { column: 1, amount: -2 }]);
         assert_eq!(both.class, Some(ConflictClass::Delta));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn delta_merged_with_a_whole_write_is_a_whole_write() {
+    fn buffered_delta_and_row_write_merge_into_a_row_write() {
         for class in [ConflictClass::Exclusive, ConflictClass::NonKeyUpdate] {
             let whole = BufferedWrite::whole(None, Some(class));
             for both in [added(1, 1).after(Some(&whole)), whole.clone().after(Some(&added(1, 1)))] {

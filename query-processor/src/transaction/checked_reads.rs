@@ -1,7 +1,9 @@
-//! Reads of a transaction whose snapshot is older than one of its advisory locks.
+//! Reads of a transaction that took an advisory lock after its snapshot, and so may have missed
+//! commits of the lock's earlier holders.
 //!
-//! Each read is made at the snapshot and at the lock's horizon, and fails with 40001 if the two
-//! differ. A scan compares only the rows that pass its filter, and only as far as it is read.
+//! Each read is made twice: at the snapshot, and at the lock's *horizon*, a timestamp that includes
+//! those commits. It fails with 40001 if the results differ. A scan compares only the rows that
+//! pass its filter, and only as far as it is read.
 
 use protocol::Timestamp;
 use protocol::storage::{ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
@@ -25,7 +27,8 @@ pub fn check_key(
     if at(snapshot)? == at(horizon)? { Ok(()) } else { Err(stale_read()) }
 }
 
-/// Opens a scan, which is checked if there is a horizon.
+/// Opens a scan. If `horizon` is given, the same rows are also read at that timestamp, and the scan
+/// fails with 40001 if they differ.
 pub fn scan(
     storage: &dyn ReadStorage,
     request: ScanRequest,
@@ -36,7 +39,8 @@ pub fn scan(
     Ok(Box::new(CheckedScan { at_snapshot: Some(storage.scan(request)?), at_horizon }))
 }
 
-/// A cursor is `None` once it is exhausted.
+/// A scan that reads the same range at the snapshot and at the advisory lock horizon, and fails if
+/// the rows differ. Each cursor is `None` once it is exhausted.
 struct CheckedScan {
     at_snapshot: Option<Box<dyn ScanCursor>>,
     at_horizon: Option<Box<dyn ScanCursor>>,
@@ -66,7 +70,8 @@ impl ScanCursor for CheckedScan {
             self.at_snapshot = None;
         }
         let more = self.at_snapshot.is_some();
-        // At the end, one more row shows whether the range has grown.
+        // When the scan at the snapshot has ended, read one more row at the horizon, to detect rows
+        // that were added after its last row.
         let count = rows.len() - start + usize::from(!more);
         if take(&mut self.at_horizon, count)? != rows[start..] {
             return Err(ReadError::Filter(Box::new(stale_read())));

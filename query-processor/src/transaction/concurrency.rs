@@ -16,7 +16,7 @@ use crate::transaction::held_locks::LockMark;
 use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
 use crate::transaction::{Inner, Mark, Transaction};
 
-/// A position among the locks and their timestamps.
+/// A position in a transaction's row locks and read timestamps, to which a rollback can return.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConcurrencyMark {
     locks: LockMark,
@@ -82,7 +82,8 @@ impl Transaction {
         }
     }
 
-    /// Fixes the `tau_start` of a READ COMMITTED transaction's commit.
+    /// Under READ COMMITTED, stops the snapshot from moving. The current snapshot becomes the
+    /// `tau_start` of the commit.
     pub(crate) fn seal(&self) {
         if let Some(mut timestamps) = self.timestamps() {
             timestamps.seal();
@@ -95,8 +96,8 @@ impl Transaction {
         self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }
 
-    /// Makes the commit fail if another transaction writes to the table from now on. Guards do not
-    /// conflict with each other.
+    /// Makes this transaction's commit fail if another transaction writes to the table from now on.
+    /// Several transactions may guard the same table without conflicting.
     pub(crate) fn guard_table(&self, table: TableId) {
         if self.is_fresh_table(table) {
             return;
@@ -112,7 +113,8 @@ impl Transaction {
         ConcurrencyMark { locks: self.locks.mark(), timestamps }
     }
 
-    /// Releases the locks taken since the mark. Nothing that was written since may be committed.
+    /// Releases the locks taken since `mark`. The caller must not commit anything that was written
+    /// since `mark`.
     pub(crate) fn unlock_since(&self, mark: ConcurrencyMark) {
         self.locks.roll_back_to(mark.locks);
         if let Some(mut timestamps) = self.timestamps() {
@@ -120,8 +122,8 @@ impl Transaction {
         }
     }
 
-    /// Undoes a statement that will run again, and keeps its locks. `false` if some of its rows
-    /// were committed ahead.
+    /// Undoes the writes of a statement that will be run again, but keeps its locks. Returns
+    /// `false` if that is impossible, because some of its rows were committed ahead.
     pub(crate) fn undo_for_restart(&self, mark: Mark) -> bool {
         if self.inner.lock().bulk_commits != mark.bulk_commits {
             return false;

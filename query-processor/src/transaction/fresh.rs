@@ -38,14 +38,16 @@ use crate::transaction::{Inner, Transaction, Undo};
 #[derive(Clone, Copy)]
 struct Creation {
     snapshot: Timestamp,
-    /// Its position in the undo log.
+    /// The position in the transaction's undo log at which the table or index was created.
     undo: usize,
 }
 
-/// The batches of one step, by the commit timestamps of the first and the last.
+/// The batches of rows that one step has committed ahead, with the commit timestamps of the first
+/// and the last batch.
 struct Batches {
     step: Step,
-    /// The number of suspended statements at the time.
+    /// The nesting depth of the statement that committed the batches: the number of calling
+    /// statements that were suspended while it ran.
     depth: u32,
     first: Timestamp,
     last: Timestamp,
@@ -53,11 +55,13 @@ struct Batches {
 
 #[derive(Default)]
 pub(super) struct Fresh {
-    /// By the prefixes of tables (4 bytes) and indexes (6 bytes).
+    /// The tables and indexes that the transaction has created, keyed by their key prefix: 4 bytes
+    /// for a table, 6 for an index.
     created: BTreeMap<Vec<u8>, Creation>,
-    /// Oldest first.
+    /// The batches of rows that were committed ahead, grouped by step, oldest first.
     batches: Vec<Batches>,
-    /// Prefixes that hold rows committed ahead: garbage if the transaction does not commit.
+    /// The key prefixes of the tables and indexes that hold rows committed ahead. Those rows are
+    /// garbage if the transaction does not commit.
     flushed: Vec<Vec<u8>>,
 }
 
@@ -70,8 +74,8 @@ impl Fresh {
         !self.flushed.is_empty()
     }
 
-    /// When the first batch was committed, if any rows of a permanent table or index remain from
-    /// the batches.
+    /// When the transaction first committed rows ahead. `None` if no permanent table or index that
+    /// still exists holds such rows.
     pub fn loaded_since(&self) -> Option<Timestamp> {
         self.reclaim_checks(ConflictClass::Read).next()?;
         self.batches.first().map(|batches| batches.first)
@@ -81,7 +85,8 @@ impl Fresh {
         self.created.remove(prefix);
     }
 
-    /// The fresh table and the fresh index that `key` is in, in that order.
+    /// Yields the fresh table that contains `key`, if any, and then the fresh index that contains
+    /// it, if any.
     fn containing<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Creation)> {
         [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(move |length| {
             let prefix = key.get(..length)?;
@@ -89,13 +94,15 @@ impl Fresh {
         })
     }
 
-    /// Whether a rollback to position `undo` of the undo log drops the table or the index of `key`.
+    /// Whether the table or index that contains `key` was created at or after position `undo` of
+    /// the undo log, so that a rollback to that position drops it.
     fn is_created_since(&self, key: &[u8], undo: usize) -> bool {
         self.containing(key).any(|(_, creation)| creation.undo >= undo)
     }
 
-    /// The timestamp at which to read `key` from storage so that only the batches of steps before
-    /// `below` are visible. `None` if the key is not in a fresh table or index.
+    /// The timestamp at which to read `key` from storage, so that the read sees only the rows that
+    /// steps before `below` have committed ahead. `None` if the key is not in a fresh table or
+    /// index.
     pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
         let (_, creation) = self.containing(key).next()?;
         let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
@@ -106,8 +113,8 @@ impl Fresh {
         Some(tau.max(creation.snapshot))
     }
 
-    /// Whether a batch of step `since` or later, at a depth for which `is_wanted` holds, has
-    /// inserted the row `key`.
+    /// Whether the row `key` was inserted by a batch that was committed ahead in step `since` or
+    /// later, by a statement whose nesting depth satisfies `is_wanted`.
     pub fn was_written(
         &self,
         storage: &dyn ReadStorage,
@@ -127,7 +134,8 @@ impl Fresh {
         Ok(false)
     }
 
-    /// Checks that conflict with the deletion of the rows that were committed ahead.
+    /// The conflict checks that make a commit fail if the garbage collector has deleted rows that
+    /// the transaction committed ahead.
     pub fn reclaim_checks(&self, class: ConflictClass) -> impl Iterator<Item = Check> {
         let is_kept =
             move |prefix: &&Vec<u8>| self.created.contains_key(*prefix) && !is_temporary(prefix);
@@ -152,8 +160,9 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Takes the running statement's inserts into fresh tables, if they amount to `at_least` bytes.
-    /// Keys that the transaction has written before stay in the write set.
+    /// Takes the running statement's inserts into fresh tables, if they amount to `at_least` bytes,
+    /// and returns the request that commits them ahead. Keys that the transaction has written
+    /// before stay in the write set.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -173,14 +182,15 @@ impl Transaction {
         Ok((!writes.is_empty()).then(|| self.request_ahead(writes)))
     }
 
-    /// Whether all of these ascending, new keys may be committed ahead.
+    /// Whether all of `writes`, which are new keys in ascending order, may be committed ahead of
+    /// the transaction.
     pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
         let inner = self.inner.lock();
         one_per_index(writes).all(|key| inner.fresh.is_created_since(key, handler_position(&inner)))
     }
 
-    /// The request that commits ascending writes to fresh tables and indexes ahead of the
-    /// transaction.
+    /// Builds the request that commits `writes` to fresh tables and indexes ahead of the
+    /// transaction. The writes must be in ascending key order.
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
@@ -198,7 +208,8 @@ impl Transaction {
         request_at(TransactionId(uuid::Uuid::now_v7()), self.storage.watermark(), writes)
     }
 
-    /// Records that a batch of the current step became visible at `tau`.
+    /// Records that a batch of rows, which the current step committed ahead, became visible at
+    /// `tau`.
     pub fn bulk_committed(&self, tau: Timestamp) {
         let inner = &mut *self.inner.lock();
         let (step, depth) = (inner.step, inner.frames.depth());
@@ -208,8 +219,9 @@ impl Transaction {
         }
     }
 
-    /// A request without writes that is refused if the garbage collector has deleted rows of this
-    /// transaction since its first batch. `None` if the final commit, with the snapshot
+    /// Builds a commit request without writes that tests whether the rows that this transaction
+    /// committed ahead still exist. The request is refused if the garbage collector has deleted any
+    /// of them since the first batch. Returns `None` if the final commit, with the snapshot
     /// `tau_start`, checks that whole interval itself.
     pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
         let inner = self.inner.lock();
@@ -244,13 +256,14 @@ impl Transaction {
         self.inner.lock().fresh.created.contains_key(table.0.to_be_bytes().as_slice())
     }
 
-    /// Prefixes with rows committed ahead; garbage unless the transaction commits.
+    /// The key prefixes of the tables and indexes that hold rows committed ahead. Those rows are
+    /// garbage unless the transaction commits.
     pub fn flushed_prefixes(&self) -> Vec<Vec<u8>> {
         self.inner.lock().fresh.flushed.clone()
     }
 
-    /// The flushed prefixes whose creation an exception handler has rolled back; garbage even if
-    /// the transaction commits.
+    /// The key prefixes that hold rows committed ahead, but whose table or index was rolled back by
+    /// a PL/pgSQL exception handler. Those rows are garbage even if the transaction commits.
     pub fn abandoned_prefixes(&self) -> Vec<Vec<u8>> {
         let inner = self.inner.lock();
         let Fresh { created, flushed, .. } = &inner.fresh;

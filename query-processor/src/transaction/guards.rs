@@ -1,5 +1,5 @@
-//! The ranges that COMMIT checks whatever the isolation level, such as those where exclusion
-//! constraints looked for rows.
+//! The key ranges that COMMIT checks for concurrent writes at every isolation level, such as the
+//! ranges in which exclusion constraints looked for conflicting rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use crate::transaction::fresh::is_fresh;
 #[derive(Clone, PartialEq, Eq)]
 struct Guard {
     range: RangeCheck,
-    /// Set if the range is that of a [`Gap`].
+    /// If `range` belongs to a [`Gap`] (an exclusion constraint's check), the lowest key that a
+    /// conflicting index entry could have.
     floor: Option<Bytes>,
 }
 
@@ -32,13 +33,14 @@ pub struct GuardMark {
 #[derive(Default)]
 pub struct Guards {
     all: Vec<Guard>,
-    /// The keys of `all`.
+    /// The `Guard::key` of every guard in `all`, used to skip duplicates.
     known: BTreeSet<(Bytes, Bytes, Option<Bytes>)>,
     merges: usize,
 }
 
 impl Guards {
-    /// Adds a range. Beyond about `limit` ranges, they are merged and widened.
+    /// Adds a range that COMMIT must check. Once there are about `limit` ranges, they are merged
+    /// into fewer, wider ones.
     pub fn add(&mut self, range: RangeCheck, floor: Option<Bytes>, limit: usize) {
         let guard = Guard { range, floor };
         if self.known.contains(&guard.key()) {
@@ -56,8 +58,9 @@ impl Guards {
         self.all.push(guard);
     }
 
-    /// Merges the gaps that have the same floor. Locking transactions use one lock for all such
-    /// gaps, so the merged range adds no conflict with them.
+    /// Merges the exclusion constraint gaps that have the same `floor` (the lowest key that could
+    /// conflict). Locking transactions take one lock for all such gaps, so the merged range causes
+    /// no additional conflict with those transactions.
     fn merge_gaps(&mut self) {
         self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
         self.all.dedup_by(|next, kept| {
@@ -90,7 +93,8 @@ impl Guards {
         GuardMark { count: self.all.len(), merges: self.merges }
     }
 
-    /// Ranges that were merged since the mark stay.
+    /// Removes the ranges added since `mark`. If ranges have been merged since then, the new ones
+    /// can no longer be told apart, so all are kept.
     pub fn roll_back_to(&mut self, mark: GuardMark) {
         if self.merges == mark.merges {
             for guard in self.all.drain(mark.count.min(self.all.len())..) {
@@ -112,7 +116,9 @@ impl Transaction {
         inner.guards.add(range, None, self.limits.ranges);
     }
 
-    /// As [`Transaction::guard`]. Under READ COMMITTED, other transactions may remove entries.
+    /// Like [`Transaction::guard`], for the index range in which an exclusion constraint found no
+    /// conflict. Under READ COMMITTED, other transactions may remove entries from the range, but
+    /// not add any.
     pub fn guard_gap(&self, gap: Gap) {
         let mut inner = self.inner.lock();
         if is_fresh(&inner, &gap.floor) {
@@ -122,7 +128,8 @@ impl Transaction {
         inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
     }
 
-    /// Guards gaps that have grown during their validation up to the sealed snapshot.
+    /// Makes COMMIT check the exclusion constraint ranges that became wider when they were
+    /// validated up to the final snapshot.
     pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
         let mut inner = self.inner.lock();
         for gap in gaps {
@@ -130,7 +137,8 @@ impl Transaction {
         }
     }
 
-    /// The lowest floor of the gaps with each end; none unless the transaction is READ COMMITTED.
+    /// For each end key of an exclusion constraint's checked ranges, the lowest `floor` among the
+    /// ranges with that end. Empty unless the transaction is READ COMMITTED.
     pub(crate) fn gap_floors(&self) -> BTreeMap<Bytes, Bytes> {
         let mut floors = BTreeMap::<Bytes, Bytes>::new();
         if !self.is_read_committed() {
@@ -153,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merged_guards_cover_every_range_and_widen_only_when_there_are_many_floors() {
+    fn commit_range_checks_still_cover_every_range_after_merging() {
         for (floors, is_widened) in [(3, false), (40, true)] {
             let key = |rest: &[u8]| Bytes::from([&[0, 0, 1, 0, 0, 2], rest].concat());
             let range = |slot: u8| RangeCheck {

@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
-/// Further rows are not locked, only validated at COMMIT.
+/// The most row locks that a transaction takes. Further rows are not locked, only validated at
+/// COMMIT.
 pub const MAXIMUM_LOCKS: usize = 100_000;
 /// The limit on the total size of the locked keys.
 const MAXIMUM_KEY_BYTES: usize = 8 << 20;
-/// Keys in one request.
+/// The most keys in one lock request.
 pub const BATCH_KEYS: Threshold = Threshold::new(256, 1..=8);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,17 +46,20 @@ pub struct HeldLocks(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Set from the first request on.
+    /// The session's handle to the lock service. Set before the transaction's first lock request.
     handle: Option<Arc<Handle>>,
     held: HashMap<Bytes, ModeSet>,
-    /// Each granted key, with the modes that were held on it before.
+    /// The undo log of the locks: each key in the order in which its lock was granted, with the
+    /// modes that the transaction held on it before.
     log: Vec<(Bytes, ModeSet)>,
     /// Locks on hot keys, with their sequence numbers. They may be released early.
     permits: Vec<(u64, Bytes)>,
-    /// Locks that are taken at the end of the statement, if they are free.
+    /// Locks that have not been requested yet. They are requested at the end of the statement, and
+    /// taken only if they are free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
-    /// Covers the commits of earlier holders, and of this transaction.
+    /// A timestamp at or after the commits of the locks' earlier holders and of this transaction.
+    /// It is sent with the release of the locks, so that their next holders see those commits.
     horizon: Timestamp,
 }
 
@@ -119,7 +123,8 @@ impl HeldLocks {
         }
     }
 
-    /// Takes the lock in the background if it is free, before the statement's result is sent.
+    /// Schedules a lock on `key`. It is requested in the background before the statement's result
+    /// is sent, and is taken only if it is free.
     pub fn add_if_free(&self, key: &Bytes, mode: Mode) {
         let state = &mut *self.0.lock();
         if !state.usage.has_room() || state.held.get(key).is_some_and(|held| held.covers(mode)) {
@@ -144,7 +149,7 @@ impl HeldLocks {
         LockMark { log: state.log.len(), sequence, usage: state.usage }
     }
 
-    /// Releases the locks that were taken after the mark; all of them for the default mark.
+    /// Releases the locks that were taken after `mark`. `LockMark::default()` releases all locks.
     pub fn roll_back_to(&self, mark: LockMark) {
         let state = &mut *self.0.lock();
         let Some(handle) = &state.handle else { return };

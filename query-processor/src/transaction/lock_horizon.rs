@@ -6,14 +6,17 @@ use protocol::Timestamp;
 
 use crate::services::snapshots::Age;
 
-/// How far a transaction's reads must reach because of its advisory locks.
+/// The timestamp that a transaction's reads must reach, so that they include the commits of the
+/// earlier holders of its advisory locks.
 #[derive(Default)]
 pub struct LockHorizon {
-    /// The horizon of the latest lock.
+    /// The timestamp that reads must reach because of the most recently taken advisory lock.
     wanted: AtomicU64,
-    /// The horizon that statements have caught up with.
+    /// The value of `wanted` that statements have caught up with. Their reads must be correct as of
+    /// this timestamp.
     enforced: AtomicU64,
-    /// Set under AS OF SYSTEM TIME, which reads the past regardless of locks.
+    /// Whether reads ignore the horizon. Set under AS OF SYSTEM TIME, which reads the past
+    /// regardless of advisory locks.
     is_ignored: AtomicBool,
 }
 
@@ -36,7 +39,8 @@ impl LockHorizon {
         self.wanted().0 > self.enforced.load(Ordering::Relaxed)
     }
 
-    /// The timestamp at which a read as of `snapshot` must give the same result, if any.
+    /// If the earlier holders of the transaction's advisory locks may have committed after
+    /// `snapshot`, returns the later timestamp at which each read must give the same result.
     pub fn beyond(&self, snapshot: Timestamp) -> Option<Timestamp> {
         Some(Timestamp(self.enforced.load(Ordering::Relaxed))).filter(|horizon| *horizon > snapshot)
     }

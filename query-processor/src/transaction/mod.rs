@@ -72,11 +72,12 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// Rows of a fresh table are buffered up to this size before they are committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// The limits of one journal entry. They apply to all writes of a transaction that cannot spill,
-/// and to the system rows of every transaction.
+/// The most bytes and keys in one journal entry. These limits apply to all writes of a transaction
+/// that cannot spill to disk, and to the system rows of every transaction.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
-/// The largest row, with its stamp, that nodes of cluster version 1 can send to each other.
+/// The largest row, including its 4-byte version stamp, that nodes of cluster version 1 can send to
+/// each other.
 const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
 /// The most read keys recorded under SERIALIZABLE. Beyond this limit, their whole tables count as
 /// read.
@@ -84,16 +85,19 @@ const READ_KEYS_MAX: Threshold = Threshold::new(100_000, 1..=16);
 
 struct Inner {
     writes: WriteSet,
-    /// Locks, as writes without a value.
+    /// The keys that are checked for conflicts at COMMIT without being written, such as those of
+    /// locked rows. They are stored as writes without a value.
     checks: WriteSet,
     step: Step,
     frames: nesting::Frames,
     undo: Vec<Undo>,
-    /// A spilled write could not be read where no error could be returned, so the commit must fail.
+    /// An error from reading a spilled write, in a function that could not return it. If set, the
+    /// commit must fail.
     failure: Option<SqlError>,
-    /// Writes have been taken out to be staged.
+    /// Whether writes were taken out of this transaction to be staged.
     has_staged: bool,
-    /// See [`Transaction::note_probe`].
+    /// The ids of the requests that were submitted before the commit to validate part of the
+    /// transaction. See [`Transaction::note_probe`].
     probes: Vec<TransactionId>,
     ranges: Vec<RangeCheck>,
     guards: Guards,
@@ -102,7 +106,7 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// An upper bound on the `undo` position of every `Mark` that is still in use.
+    /// No `Mark` (rollback point) that is still in use has an `undo` position above this one.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -114,16 +118,19 @@ struct Inner {
     absent: AbsentKeys,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
-    /// The snapshot should move past the commits of the lock holders that were waited for.
+    /// Whether the transaction has waited for a lock, so that its snapshot should move past the
+    /// commits of the earlier holders.
     refreshes: bool,
     /// Set while a statement may stop before writing a hot key, to wait in its hot-key queue.
     hot_keys: Option<Arc<HotKeys>>,
-    /// The hot key at which the statement stopped.
+    /// The hot key that the statement was about to write when it was stopped to wait for the key's
+    /// permit.
     contended: Option<Bytes>,
 }
 
 impl Inner {
-    /// Keeps what the running statement has done so far, and begins the next step.
+    /// Records the running statement's writes, reads and deferred checks so far as finished, and
+    /// begins the next step.
     fn flush_statement(&mut self) {
         self.step += 1;
         self.bytes += std::mem::take(&mut self.statement_bytes);
@@ -139,8 +146,8 @@ impl Inner {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
 
-    /// The first step that a read of `key` does not see. For system rows, such as sequences, all
-    /// steps before the current one are visible, even those of the running statement.
+    /// The first step whose writes a read of `key` does not see. A read of a system row, such as a
+    /// sequence, sees all steps before the current one, even those of the running statement.
     fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
         match view {
             Some(view) => view.step(),
@@ -150,8 +157,8 @@ impl Inner {
         }
     }
 
-    /// Whether `key` was written since the running statement began, at a depth for which
-    /// `is_wanted` holds.
+    /// Whether `key` was written since the running statement began, by a statement whose nesting
+    /// depth satisfies `is_wanted`.
     fn written_since_start(
         &mut self,
         storage: &dyn ReadStorage,
@@ -171,7 +178,8 @@ enum Undo {
     Schema,
     Fresh(Vec<u8>),
     Deferred,
-    /// Deferred checks that were run early, each with the position that it had.
+    /// Deferred constraint checks that were run before COMMIT, each with its former position in the
+    /// list of deferred checks.
     Immediate(Vec<(usize, DeferredCheck)>),
 }
 
@@ -200,14 +208,15 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
-    /// The cluster version, read before the first snapshot was taken. No node of an older version
-    /// can commit after that snapshot.
+    /// The cluster version as it was read just before the transaction took its first snapshot. No
+    /// node of an older version can commit after that snapshot.
     pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
     is_locking: bool,
-    /// Set under READ COMMITTED.
+    /// The timestamp from which each written or locked key must be validated. Set only under READ
+    /// COMMITTED.
     timestamps: Option<Box<Mutex<ReadTimestamps>>>,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
@@ -216,8 +225,8 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Opens a transaction that reads as of `tau_start`, which storage has reached. `long` if more
-    /// than one statement is expected in it.
+    /// Opens a transaction that reads as of `tau_start`, which storage must have reached. Pass
+    /// `long` if the transaction is expected to run more than one statement.
     pub fn new(
         id: Option<TransactionId>,
         tau_start: Timestamp,
@@ -277,7 +286,8 @@ impl Transaction {
         self
     }
 
-    /// The id of its commit, made on first use from the cluster time `now`.
+    /// The id of the transaction's commit. It is generated on first use, from the cluster time
+    /// `now`.
     pub fn id(&self, now: Timestamp) -> TransactionId {
         *self.id.get_or_init(|| new_commit_id(now))
     }
@@ -304,7 +314,8 @@ impl Transaction {
         self.inner.lock().writes.update(key, update)
     }
 
-    /// Whether `key` was written recently enough to be in memory.
+    /// Whether the transaction has written `key`. Writes that were spilled to disk are not
+    /// considered.
     pub fn has_written(&self, key: &[u8]) -> bool {
         self.inner.lock().writes.class_in_memory(key).is_some()
     }
@@ -327,7 +338,8 @@ impl Transaction {
         self.inner.lock().hot_keys = None;
     }
 
-    /// The hot key at which the last statement stopped.
+    /// Takes the hot key that the last statement was about to write when it was stopped to wait for
+    /// the key's permit.
     pub fn take_contended(&self) -> Option<Bytes> {
         self.inner.lock().contended.take()
     }
@@ -340,9 +352,9 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// Returns the timestamp at which to read `key` from storage, for a read that sees the steps
-    /// before `below`. Also returns the advisory lock horizon, if the read must give the same
-    /// result at that timestamp too.
+    /// Returns the timestamp at which to read `key` from storage, for a read that sees the writes
+    /// of the steps before `below`. The second result is set if, because of an advisory lock, the
+    /// read must give the same result at that later timestamp too.
     fn read_at(
         &self,
         inner: &Inner,
@@ -365,7 +377,8 @@ impl Transaction {
         self.read(view, key, false)
     }
 
-    /// `latest` includes what was written since the running statement began.
+    /// Reads one key. If `latest` is set, the read also sees what was written since the running
+    /// statement began.
     fn read(&self, view: View<'_>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
         let mut inner = self.inner.lock();
         match self.begin_read(&mut inner, view, key, latest)? {
@@ -403,7 +416,8 @@ impl Transaction {
         Ok(Source::Storage(tau))
     }
 
-    /// Reads several keys. Those without a buffered write take one storage request per timestamp.
+    /// Reads several keys. The keys that have no buffered write are fetched from storage together,
+    /// with one request for each read timestamp.
     pub fn multi_get(&self, view: View<'_>, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let mut inner = self.inner.lock();
         if inner.writes.is_empty()
@@ -435,7 +449,8 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Looks up `keys` and replaces the previous batch. The lookup is not recorded in the read set.
+    /// Looks up `keys` in storage in one batch and remembers which are absent, replacing the result
+    /// of the previous call. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
         if keys.len() < 2 {
             return Ok(());
@@ -455,9 +470,12 @@ impl Transaction {
         self.read(View::current(self), key, true)
     }
 
-    /// Whether the running statement has written `key`; called before it updates or deletes a row.
-    /// From then on none of its writes is committed ahead, because storage could not tell an update
-    /// that keeps the row's value from no update.
+    /// Whether the running statement has written `key`. Called before the statement updates or
+    /// deletes a row.
+    ///
+    /// After this call, none of the statement's writes is committed ahead. Otherwise this method
+    /// would have to find them in storage, where an update that keeps a row's value looks like no
+    /// update.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
@@ -602,8 +620,8 @@ impl Transaction {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {
-            // Under SERIALIZABLE the row was read and must not change. A fresh row has no other
-            // writers.
+            // Write the whole row instead of a delta. Under SERIALIZABLE the row was read and must
+            // not change, and a row of a fresh table has no other writers.
             drop(guard);
             let class = Some(ConflictClass::NonKeyUpdate);
             return self.write(Write { key, value: Some(value), class });
@@ -623,7 +641,8 @@ impl Transaction {
         inner.statement_bytes += size;
         let (bytes, limits) = (inner.bytes + inner.statement_bytes, &self.limits);
         let limit = if limits.may_spill { limits.written_bytes } else { ENTRY_BYTES };
-        // A background job must be able to copy one row of any size.
+        // A transaction that cannot spill may exceed the limit by its largest write, because a
+        // background job must be able to copy one row of any size.
         inner.largest_write = inner.largest_write.max(size);
         if bytes.saturating_sub(if limits.may_spill { 0 } else { inner.largest_write }) > limit {
             return Err(errors::transaction_too_large(bytes, limit, limits.may_spill));
@@ -679,7 +698,7 @@ impl Transaction {
         self.inner.lock().statement_deferred.push(check);
     }
 
-    /// Takes the deferred checks that `wanted` chooses.
+    /// Removes and returns the deferred constraint checks for which `wanted` returns true.
     pub fn take_deferred(&self, wanted: impl Fn(&DeferredCheck) -> bool) -> Vec<DeferredCheck> {
         let mut inner = self.inner.lock();
         let all = std::mem::take(&mut inner.deferred);
@@ -704,7 +723,8 @@ impl Transaction {
         self.inner.lock().deferred.iter().any(|check| check.child == table)
     }
 
-    /// The running statement succeeded: its writes join those of earlier ones.
+    /// Records that the running statement has succeeded, which makes its writes visible to later
+    /// statements.
     pub fn finish_statement(&self) {
         let mut inner = self.inner.lock();
         inner.flush_statement();
@@ -743,7 +763,7 @@ impl Transaction {
         }
     }
 
-    /// Undoes all writes and releases all locks since a mark.
+    /// Undoes all writes made, and releases all locks taken, since `mark` was recorded.
     pub fn roll_back_to(&self, mark: Mark) {
         self.undo_writes(mark);
         self.tables.roll_back_to(mark.table_locks);
@@ -795,7 +815,7 @@ impl Transaction {
         !inner.writes.is_empty() || !inner.checks.is_empty() || !inner.schema.is_empty()
     }
 
-    /// Whether no statement, finished or not, did more than read.
+    /// Whether all statements of the transaction, including the running one, have only read.
     pub fn has_only_read(&self) -> bool {
         let inner = self.inner.lock();
         inner.writes.is_empty()

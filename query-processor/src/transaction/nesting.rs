@@ -50,7 +50,8 @@ impl Frames {
         self.running.changes_rows
     }
 
-    /// The next statement at this depth begins with step `next`.
+    /// Resets the state of the running statement when it ends. The next statement at this nesting
+    /// depth begins with step `next`.
     pub fn end_statement(&mut self, next: Step) {
         self.running.targets.clear();
         self.running.changes_rows = false;
@@ -71,7 +72,8 @@ impl Suspension {
 
 impl Drop for Suspension {
     fn drop(&mut self) {
-        // After an error the caller rolls back, so there is no need to tell success from failure.
+        // Finish the nested statement even if it failed. After an error the caller rolls its
+        // effects back anyway.
         self.transaction.finish_statement();
         let frames = &mut self.transaction.inner.lock().frames;
         if let Some(caller) = frames.suspended.pop() {
@@ -81,7 +83,8 @@ impl Drop for Suspension {
 }
 
 impl Transaction {
-    /// Suspends the running statement. It can no longer be restarted to wait for a hot key.
+    /// Suspends the running statement while a function or trigger runs nested statements. From then
+    /// on the statement can no longer be restarted to wait for a hot key.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
         inner.hot_keys = None;
@@ -95,7 +98,7 @@ impl Transaction {
     pub fn written_by_nested_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         let own = inner.frames.depth();
-        // Most statements run no nested ones.
+        // Fast path: if the step has not advanced, the statement has run no nested statement.
         inner.step > inner.frames.start()
             && inner.written_since_start(&*self.storage, key, |depth| depth > own)
     }
@@ -107,7 +110,8 @@ impl Transaction {
         }
     }
 
-    /// The tables that suspended statements will go on writing to.
+    /// The target tables of the statements that are suspended while a function or trigger runs.
+    /// Those statements will write to these tables again when they resume.
     pub fn suspended_targets(&self) -> Vec<Oid> {
         self.inner.lock().frames.suspended.iter().flat_map(|frame| frame.targets.clone()).collect()
     }

@@ -1,5 +1,5 @@
-//! Remembers which of a batch of keys storage lacks, so that uniqueness checks need no request for
-//! each row.
+//! Looks up a batch of keys and remembers which of them are not in storage, so that uniqueness
+//! checks need no storage request for each row.
 
 use std::collections::HashMap;
 

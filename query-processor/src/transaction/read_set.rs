@@ -1,8 +1,9 @@
 //! The read set, kept to decide whether the snapshot can be refreshed.
 //!
-//! A snapshot may move to a later timestamp if all that the transaction has read is the same there:
-//! it is then equivalent to a transaction that began later. This is CockroachDB's read refresh,
-//! under snapshot isolation and by value.
+//! A snapshot may move to a later timestamp if everything that the transaction has read is the same
+//! at that timestamp. The transaction is then equivalent to one that began later. This is
+//! CockroachDB's read refresh, but under snapshot isolation, and it compares values instead of
+//! timestamps.
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -11,7 +12,8 @@ use protocol::threshold::Threshold;
 
 /// The most keys and ranges recorded. A transaction that reads more cannot move its snapshot.
 const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
-/// The most rows compared in the recorded ranges. If they hold more, the snapshot does not move.
+/// The most rows that are re-read from the recorded ranges to check that they are unchanged. If the
+/// ranges hold more rows, the transaction cannot move to a later snapshot.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 
 /// The result of comparing the reads at two timestamps.
@@ -20,7 +22,8 @@ pub enum Comparison {
     Same,
     /// This key was read and has a different value.
     Changed(Bytes),
-    /// A range has different rows, or not all reads were recorded.
+    /// The reads cannot be assumed to be unchanged: a range has different rows, or not all reads
+    /// were recorded.
     Unknown,
 }
 
@@ -30,13 +33,13 @@ pub struct ReadSet {
     ranges: Vec<(Bytes, Bytes)>,
     /// The numbers of keys and of ranges that finished statements have read.
     finished: (usize, usize),
-    /// All reads of finished statements are recorded.
+    /// Whether every read of the finished statements was recorded.
     complete: bool,
     /// Reads are being recorded.
     tracks: bool,
     /// Some read was not recorded.
     has_missed: bool,
-    /// Other transactions read the same snapshot.
+    /// Whether the snapshot must never move, because other transactions share it.
     is_fixed: bool,
 }
 
@@ -62,13 +65,14 @@ impl ReadSet {
         self.tracks
     }
 
-    /// Starts recording, which helps only if no read has been missed.
+    /// Starts recording reads, unless an earlier read went unrecorded, which makes the read set
+    /// useless.
     pub fn track(&mut self) {
         self.tracks |= !self.has_missed;
     }
 
-    /// Fixes a snapshot that other transactions share. Their reads are unknown, so no comparison
-    /// can succeed.
+    /// Prevents the snapshot from moving, because other transactions share it. Their reads are
+    /// unknown, so it can never be shown that all reads are unchanged.
     pub fn fix(&mut self) {
         (self.is_fixed, self.has_missed, self.complete, self.tracks) = (true, true, false, false);
     }
@@ -89,24 +93,28 @@ impl ReadSet {
         }
     }
 
-    /// The running statement succeeded, so its reads count from now on.
+    /// Records that the running statement has succeeded, so that its reads must stay unchanged
+    /// whenever the snapshot moves.
     pub fn finish_statement(&mut self) {
         self.finished = (self.keys.len(), self.ranges.len());
         self.complete &= !self.has_missed;
     }
 
-    /// The running statement is undone, and the client has seen none of its reads.
+    /// Forgets the reads of the running statement. Called when the statement is undone before the
+    /// client has seen any of its results.
     pub fn abandon_statement(&mut self) {
         self.keys.truncate(self.finished.0);
         self.ranges.truncate(self.finished.1);
     }
 
-    /// All keys and ranges read so far, by the running statement too; `None` if any is missing.
+    /// All keys and ranges read so far, including those of the running statement. Returns `None` if
+    /// some read was not recorded.
     pub fn recorded(&self) -> Option<(&[Bytes], &[(Bytes, Bytes)])> {
         (!self.has_missed).then_some((&self.keys, &self.ranges))
     }
 
-    /// Compares all that finished statements have read at two timestamps; storage has reached both.
+    /// Checks whether the keys and ranges that finished statements have read have the same values
+    /// at `before` and at `after`. Storage must have reached both timestamps.
     pub fn compare(
         &self,
         storage: &dyn ReadStorage,

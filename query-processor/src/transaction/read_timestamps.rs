@@ -29,7 +29,7 @@ use crate::services::commit::revalidation::{Invalid, Validator, published_by};
 use crate::transaction::write_set::is_system_key;
 
 enum TableClaim {
-    /// A relation's definition, by its lock id.
+    /// A relation's definition, identified by the relation's table lock id.
     Definition(TableId),
     /// All rows of a table in storage.
     Rows(TableId),
@@ -45,10 +45,11 @@ pub struct ReadTimestamps {
     records: Records,
     tables: Vec<(TableClaim, Timestamp)>,
     definitions: HashMap<TableId, Timestamp>,
-    /// Whether a key gets a new record each time it is claimed at a later timestamp. This is needed
-    /// if storage cannot show a change that a later commit has reverted.
+    /// Whether a key gets a new record each time it is written or locked at a later timestamp. This
+    /// is needed if storage cannot report a change that a later commit has reverted.
     records_every_claim: bool,
-    /// The commit timestamps of this transaction's own table lock barriers.
+    /// The timestamps of this transaction's own barrier commits: the empty commits that abort the
+    /// writers of a table when the transaction takes a DDL lease on it.
     barriers: Vec<Timestamp>,
     /// The snapshot of the client's running statement.
     statement: Timestamp,
@@ -95,7 +96,8 @@ impl ReadTimestamps {
         self.catalog = tau;
     }
 
-    /// From its first DDL on, a transaction keeps its catalog.
+    /// Records that the transaction has run DDL. From then on, it no longer switches to newer
+    /// catalogs.
     pub fn note_own_ddl(&mut self) {
         self.has_own_ddl = true;
     }
@@ -112,7 +114,7 @@ impl ReadTimestamps {
         self.is_sealed
     }
 
-    /// The snapshot no longer moves: it is the commit's `tau_start`.
+    /// Stops the snapshot from moving, because it is now the `tau_start` of the commit.
     pub fn seal(&mut self) {
         self.is_sealed = true;
     }
@@ -122,8 +124,9 @@ impl ReadTimestamps {
         self.records.spill_if_large(directory)
     }
 
-    /// Records that `key` is read at `since` or later. Returns the timestamp from which it is
-    /// validated in this class.
+    /// Records that the transaction has read `key` at `since` or later, and depends on it in
+    /// `class`. Returns the timestamp from which COMMIT will check the key for conflicts in this
+    /// class.
     pub fn note_key(&mut self, key: &Bytes, class: ConflictClass, since: Timestamp) -> Timestamp {
         let class = match self.records.strongest(key).filter(|(known, _)| *known <= class) {
             Some((_, earlier)) if since <= earlier || !self.records_every_claim => return earlier,
@@ -139,8 +142,8 @@ impl ReadTimestamps {
         if is_system_key(key) { self.catalog.min(self.statement) } else { self.statement }
     }
 
-    /// Called for every checked write and lock, so a key is validated even if no row lock was taken
-    /// on it.
+    /// Records that `key` must be validated for conflicts in `class`. Called for every write and
+    /// lock that has a conflict check, so a key is validated even if no row lock was taken on it.
     pub fn note_claim(&mut self, key: &Bytes, class: ConflictClass) {
         self.note_key(key, class, self.earliest_read(key));
     }
@@ -155,7 +158,8 @@ impl ReadTimestamps {
         self.records.push(Subject::Gap(Box::new(gap.clone())), since);
     }
 
-    /// `since` defaults to the catalog's timestamp.
+    /// Records that the table definition `id` must not have changed from `since` on. If `since` is
+    /// `None`, the catalog's timestamp is used.
     pub fn note_definition(&mut self, id: TableId, since: Option<Timestamp>) {
         let since = since.unwrap_or(self.catalog);
         self.definitions.entry(id).or_insert_with(|| {
@@ -188,8 +192,9 @@ impl ReadTimestamps {
         self.records.count_before(tau) + tables.count()
     }
 
-    /// The tables whose rows must not have changed up to `tau`, by timestamp. Adjudicators check
-    /// that faster than storage.
+    /// The tables that must have had no writes since some timestamp before `tau`, grouped by that
+    /// timestamp. They are listed separately because the adjudicators can check this faster than a
+    /// scan of storage.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
         let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
@@ -202,7 +207,9 @@ impl ReadTimestamps {
         tables
     }
 
-    /// Checks all keys, ranges and definitions up to `tau`. Returns the gaps that have grown.
+    /// Checks that no key, range or table definition that the transaction depends on has a
+    /// conflicting change up to `tau`. Returns the exclusion constraint gaps whose key ranges have
+    /// grown.
     pub fn validate(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -218,7 +225,8 @@ impl ReadTimestamps {
         Ok(grown)
     }
 
-    /// Checks `records` up to `tau`, and the definitions from `oldest` on.
+    /// Checks `records` for conflicting commits up to `tau`, and checks the table definitions for
+    /// changes between `oldest` and `tau`.
     fn validate_part(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -280,8 +288,8 @@ impl ReadTimestamps {
     }
 }
 
-/// Whether a lock that another transaction committed at `at` conflicts with an earlier record among
-/// the ascending `keys`.
+/// Whether `lock`, which another transaction committed at `at`, conflicts with an entry of `keys`
+/// that is validated from an earlier timestamp. `keys` must be in ascending order.
 fn conflicts_with(
     keys: &[(&Bytes, ConflictClass, Timestamp)],
     lock: &Claim,

@@ -10,8 +10,8 @@ use crate::transaction::write_set::Step;
 #[derive(Clone)]
 pub struct ReadView(Step);
 
-/// The state that a read sees: storage at a snapshot, overlaid with the writes that its cursor does
-/// not hide.
+/// What a read sees: storage at `snapshot`, overlaid with the transaction's own writes. If the read
+/// belongs to a cursor, writes that are newer than the cursor are hidden.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     pub cursor: Option<&'a ReadView>,

@@ -49,9 +49,9 @@ impl Transaction {
         Some((keys.to_vec(), ranges.iter().map(|(start, _)| start.clone()).collect()))
     }
 
-    /// Returns conflict checks for the system rows that the transaction has written, which its read
-    /// set may lack. A deleted row gets an exclusive check, so that it also conflicts with new
-    /// objects that depend on it.
+    /// Returns a conflict check for each system row that the transaction has written, because its
+    /// read set may not include those rows. A deleted row gets an exclusive check, so that the
+    /// deletion also conflicts with new objects that depend on the row.
     pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
         let inner = self.inner.lock();
         let written =
@@ -68,7 +68,7 @@ impl Transaction {
         *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
 
-    /// The snapshot is shared with other transactions, and never moves from now on.
+    /// Prevents the snapshot from moving from now on, because other transactions share it.
     pub(crate) fn fix_snapshot(&self) {
         self.inner.lock().reads.fix();
     }
@@ -98,8 +98,9 @@ impl Transaction {
         Ok(is_same)
     }
 
-    /// Records that an advisory lock was taken; `held` is its guard if it is transaction-level.
-    /// Local storage has all commits of its earlier holders.
+    /// Records that an advisory lock was taken; `held` is its guard if it is a transaction-level
+    /// lock. Later reads must reach the current watermark, which includes all commits of the lock's
+    /// earlier holders.
     pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
         self.inner.lock().locks.extend(held);
         self.lock_horizon.raise(self.storage.watermark());
@@ -111,7 +112,8 @@ impl Transaction {
         self.inner.lock().refreshes = true;
     }
 
-    /// Whether a refresh was requested since the last call.
+    /// Returns whether a snapshot refresh was requested since the last call, and clears the
+    /// request.
     pub fn take_refreshes(&self) -> bool {
         std::mem::take(&mut self.inner.lock().refreshes)
     }

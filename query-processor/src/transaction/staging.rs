@@ -26,8 +26,9 @@ use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 
-/// In a cluster, larger commits are staged even if they fit in memory. Votes are valid for a
-/// quarter of a second, in which a link of 100 Mbit/s carries 3 MB.
+/// In a cluster, a commit above this size is staged even if it fits in memory. A direct commit must
+/// finish while the shards' votes are valid, which is a quarter of a second; a link of 100 Mbit/s
+/// carries 3 MB in that time.
 const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
@@ -51,11 +52,13 @@ impl<E: Into<Invalid>> From<E> for Failure {
     }
 }
 
-/// A large transaction of this session. Dropping it aborts or resolves it in the background.
+/// A large transaction that this session is staging. Dropping this value starts a background task
+/// that aborts the transaction or, if it is published, moves its writes to their tables.
 pub struct StagedCommit {
     services: Arc<Services>,
     state: State,
-    /// When the state row was last written; `None` before the first time.
+    /// When the transaction's state row was last written, which renews its lease. `None` before the
+    /// first write.
     renewed: Option<Instant>,
     /// Whether the transaction writes or locks rows of permanent tables. If not, nothing is staged.
     is_shared: bool,
@@ -90,8 +93,8 @@ impl Transaction {
                 && services.node.others_commit()
     }
 
-    /// Takes the writes and locks of user tables out of the transaction and makes them ready to be
-    /// published. Blocks.
+    /// Stages a large transaction: takes its writes and locks on user tables out of it, and makes
+    /// them ready to be published by the final commit. Blocks the calling thread.
     pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
         let claims = {
             let inner = &mut *self.inner.lock();
@@ -164,7 +167,8 @@ impl StagedCommit {
         StagedCommit { services, state, renewed: None, is_shared: false, temporary }
     }
 
-    /// Commits the state with a new lease, together with `blocks` and `schema`.
+    /// Commits the large transaction's state row with a renewed lease, together with the writes
+    /// `blocks` and the table checks `schema`.
     fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
             if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
@@ -244,7 +248,8 @@ impl StagedCommit {
                 Lock::Key(lock) if has_table(lock) => {
                     own.get(&lock.key)?.is_some_and(|claim| claim.conflicts_with(lock))
                 }
-                // Definitions are checked with the publishing commit.
+                // Conflicts on table definitions are not checked here; the commit that publishes
+                // the transaction checks them.
                 Lock::Key(_) | Lock::Definition(_) => false,
             };
             self.keep_alive()
@@ -257,14 +262,17 @@ impl StagedCommit {
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
-        // Published transactions must not write the same keys, because readers do not order them.
+        // Finish the other published large transactions on these tables first. Two published
+        // transactions must not have staged writes of the same key, because readers do not know
+        // which is newer.
         for other in others.iter().filter(|other| other.phase == Phase::Published) {
             finish(&services, other.id, || self.keep_alive())?;
         }
         Ok(())
     }
 
-    /// Makes `request`, the rest of the transaction, the publishing commit.
+    /// Turns `request`, which holds the part of the transaction that was not staged, into the
+    /// commit that publishes the staged writes.
     pub fn publish_with(&self, request: &mut CommitRequest) {
         let lease_until = lease_end(&self.services);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
@@ -281,8 +289,8 @@ impl StagedCommit {
         self.temporary.get_mut().take()
     }
 
-    /// Aborts a transaction that lost a conflict, so that its client's retry does not conflict with
-    /// its prepared state. Blocks.
+    /// Aborts a large transaction that lost a conflict, so that its client's retry does not
+    /// conflict with its prepared state. Blocks the calling thread.
     pub fn abort(self) {
         if self.is_shared
             && let Err(error) = abort(&self.services, self.state.id)
@@ -291,7 +299,7 @@ impl StagedCommit {
         }
     }
 
-    /// Moves the writes that were published at `tau` to their tables. Blocks.
+    /// Moves the writes that were published at `tau` to their tables. Blocks the calling thread.
     pub fn resolve(&self, tau: Timestamp) -> SqlResult<()> {
         interruptible::block_on(&self.services, self.services.wait_for_storage(tau))?;
         finish(&self.services, self.state.id, interruptible::check_thread)

@@ -54,7 +54,8 @@ pub fn expand_formats(codes: &[i16], count: usize, what: &str) -> SqlResult<Vec<
 pub fn put(output: &mut BytesMut, message: &impl Message) {
     let before = output.len();
     if message.encode(output).is_err() {
-        // The message is too long for the codec. A partial message must not reach the client.
+        // The message is too long to encode. Remove what was written of it, so that no partial
+        // message reaches the client.
         output.truncate(before);
     }
 }
@@ -90,7 +91,7 @@ fn strings(
     texts: &[impl AsRef<str>],
     charset: Charset,
 ) {
-    // Only a message above 2 GiB fails.
+    // Ignore the result: `message` fails only for a message above 2 GiB.
     let _ = message(output, kind, |output| {
         output.put_slice(head);
         for text in texts {
@@ -196,7 +197,8 @@ pub fn data_row(
     message(output, b'D', |output| tuple(output, row, columns, formats, codec))
 }
 
-/// The number of fields and the fields: the body of a DataRow, or a row of binary COPY.
+/// Appends the number of fields and then the fields. This is the body of a DataRow, and also a row
+/// of binary COPY.
 pub fn tuple(
     output: &mut BytesMut,
     row: &[Datum],
@@ -248,7 +250,8 @@ fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
     optional(b'd', &fields.data_type);
     optional(b'n', &fields.constraint);
     optional(b'R', &fields.routine.map(str::to_owned));
-    // A zero byte would end the field, and an empty field ends the list.
+    // Replace zero bytes, which would end a field early. Append an empty field, which terminates
+    // the list.
     let field = |(code, value): (u8, String)| {
         format!("{}{}", char::from(code), value.replace('\0', "\u{fffd}"))
     };

@@ -84,7 +84,8 @@ impl<'a> ValueCodec<'a> {
         }
     }
 
-    /// Copies a binary value and converts the text inside it.
+    /// Copies a value in binary format, and converts the character encoding of any text inside it
+    /// with `convert`.
     fn transcode(
         &self,
         ty: Oid,
@@ -95,7 +96,8 @@ impl<'a> ValueCodec<'a> {
         limits::check();
         let ty = functions::type_catalog::base_type(self.catalog, ty);
         let category = self.catalog.facts(ty).map_or('U', |facts| facts.category);
-        // The version byte of jsonb and jsonpath is ASCII.
+        // These types are converted as plain text. That includes jsonb and jsonpath, because their
+        // leading version byte is ASCII and so is not changed.
         if matches!(category, 'S' | 'E' | 'X')
             || matches!(ty, oid::JSON | oid::JSONB | oid::JSONPATH | oid::REFCURSOR | oid::CSTRING)
         {

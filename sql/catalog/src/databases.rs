@@ -21,7 +21,8 @@ use crate::snapshot::{
 
 /// The byte after the table prefix in the keys of a database other than `postgres`.
 const OF_DATABASE: u8 = 2;
-/// The byte after the table prefix in the keys of shared descriptors and those of `postgres`.
+/// The byte that follows the table prefix in the keys of descriptors that all databases share, and
+/// of descriptors in the database `postgres`.
 pub(crate) const OF_CLUSTER: u8 = 1;
 /// PostgreSQL's OIDs of `template1` and `template0`.
 const TEMPLATE_1: Oid = 1;
@@ -38,7 +39,8 @@ pub fn cluster_descriptors() -> Vec<u8> {
     start(DESCRIPTOR_TABLE, &[OF_CLUSTER])
 }
 
-/// The key prefixes of `database`'s rows in the descriptor and name tables. Not for `postgres`.
+/// The key prefixes of `database`'s rows in the descriptor and name tables. Must not be called for
+/// the database `postgres`, whose rows are stored with the shared ones.
 pub fn own_rows(database: Oid) -> [Vec<u8>; 2] {
     let next = [&[OF_DATABASE][..], &database.to_be_bytes()].concat();
     [start(DESCRIPTOR_TABLE, &next), start(NAME_TABLE, &next)]

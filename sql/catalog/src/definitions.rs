@@ -41,7 +41,7 @@ pub fn default(scope: &Scope<'_>, ty: Oid, text: &str) -> String {
     shown(scope, Owner::None, Usage::Default(types::SqlType::new(ty)), text, false)
 }
 
-/// `pg_get_expr`, whose argument may be a list.
+/// Implements `pg_get_expr`, whose argument may be one stored expression or a list of them.
 pub fn expressions(
     scope: &Scope<'_>,
     relation: Option<&Relation>,
@@ -183,8 +183,8 @@ fn column_options(
     out
 }
 
-/// `CREATE INDEX …`. Without `qualified` it is the pretty form, in which the table name follows the
-/// search path.
+/// The `CREATE INDEX` statement for an index. If `qualified` is false, returns the pretty form, in
+/// which the table name has no schema if the search path finds it.
 pub fn index(scope: &Scope<'_>, relation: &Relation, index: &Index, qualified: bool) -> String {
     let pretty = !qualified;
     let table = if qualified {

@@ -30,7 +30,7 @@ pub enum Descriptor {
 /// The privileges that one role has granted to another: PostgreSQL's `aclitem`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// 0 is PUBLIC.
+    /// The role that receives the privileges; 0 is PUBLIC.
     pub grantee: Oid,
     pub grantor: Oid,
     /// One letter per privilege, as in PostgreSQL (`arwdDxtXUCTc`). `grantable` has those with the
@@ -91,7 +91,7 @@ pub struct Role {
     pub connection_limit: i32,
     /// `SCRAM-SHA-256$iterations:salt$stored:server`, as PostgreSQL stores it; never the password.
     pub verifier: Option<String>,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the password expires, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
     pub member_of: Vec<Membership>,
     /// `ALTER ROLE … SET`.
@@ -111,7 +111,8 @@ pub struct Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultPrivileges {
     pub oid: Oid,
-    /// `r` table or view, `S` sequence, `f` function, `n` schema.
+    /// The kind of object that the defaults apply to: `r` table or view, `S` sequence, `f`
+    /// function, `n` schema.
     pub kind: char,
     /// The schema that the entry applies to; its grants are added to the global defaults there. If
     /// 0, the entry applies to all schemas and replaces the built-in defaults.
@@ -156,7 +157,8 @@ impl UserType {
         self.part_comments.retain_mut(|(name, _)| keep(name));
     }
 
-    /// The declared collation of a field, or of the domain for the empty name.
+    /// The declared collation of a composite type's field. For a domain, pass the empty name to get
+    /// the domain's collation.
     pub fn collation_of(&self, field: &str) -> Option<&str> {
         self.collations.iter().find(|(of, _)| of == field).map(|(_, name)| name.as_str())
     }
@@ -199,9 +201,10 @@ pub enum RelationKind {
     View,
     MaterializedView,
     Sequence,
-    /// Computed, such as the relations of `pg_catalog`; never stored.
+    /// A relation whose rows are computed on demand and never stored, such as those of
+    /// `pg_catalog`.
     Virtual,
-    /// Computed, and shown to clients as a view.
+    /// A system relation whose rows are computed on demand, and that is shown to clients as a view.
     VirtualView,
 }
 
@@ -232,7 +235,7 @@ pub struct Relation {
     pub options: Vec<(String, String)>,
     /// The relations with a foreign key that references this one.
     pub referenced_by: Vec<Oid>,
-    /// Sorted by name.
+    /// The relation's triggers, sorted by name.
     pub triggers: Vec<crate::triggers::Trigger>,
     /// The ON COMMIT action of a temporary table.
     pub on_commit: OnCommit,
@@ -241,9 +244,9 @@ pub struct Relation {
     pub partition: Option<crate::partitions::Partition>,
     /// Its partitions, in the order in which they were attached.
     pub partitions: Vec<Oid>,
-    /// Writers wait until this time or until the definition changes, because a rewrite is about to
-    /// replace the rows. In microseconds since 2000-01-01 UTC. It is a hint, and correctness does
-    /// not depend on it.
+    /// Writers of the table wait until this time (in microseconds since 2000-01-01 UTC) or until
+    /// its definition changes, because a table rewrite is about to replace the rows. This is only a
+    /// hint; correctness does not depend on it.
     pub writers_wait_until: i64,
     pub marks: Marks,
     pub inheritance: crate::inheritance::Inheritance,
@@ -444,7 +447,7 @@ pub enum ReferentialAction {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// See [`crate::bound`].
+    /// The view's query, in the stored format of [`crate::bound`].
     pub query: String,
     pub check_option: Option<String>,
     pub security_barrier: bool,
@@ -464,7 +467,7 @@ pub struct Sequence {
     pub maximum: i64,
     pub cache: i64,
     pub cycle: bool,
-    /// The table and column that own it.
+    /// The table and column that own the sequence.
     pub owned_by: Option<(Oid, AttributeNumber)>,
     /// Incremented by RESTART, so that nodes drop their cached blocks of values.
     pub generation: u64,
@@ -515,7 +518,7 @@ pub struct AggregateParts {
     pub initial: Option<String>,
     pub finish: Oid,
     pub finish_extra: bool,
-    /// `r` read only, `s` shareable, `w` read and write.
+    /// The aggregate's FINALFUNC_MODIFY: `r` read only, `s` shareable, `w` read and write.
     pub finish_modify: char,
     pub combine: Oid,
     pub serialize: Oid,
@@ -547,7 +550,7 @@ pub struct RoutineArgument {
     /// As in `pg_proc.proargmodes`: `i`, `o`, `b`, `v`, `t`.
     pub mode: char,
     pub type_oid: Oid,
-    /// See [`crate::bound`].
+    /// The argument's default expression, in the stored format of [`crate::bound`].
     pub default: Option<String>,
 }
 

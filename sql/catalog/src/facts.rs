@@ -11,16 +11,17 @@ use types::{Datum, Oid, Row, oid};
 use crate::descriptor::{Column, Generated, Relation, RelationKind};
 use crate::snapshot::{BOOTSTRAP_ROLE, INFORMATION_SCHEMA, PG_CATALOG, SYS};
 
-/// `name oid kind row-type array-type column:type[/modifier][!]…`, one relation a line; `!` is NOT
-/// NULL.
+/// The definitions of the system relations, one per line: `name oid kind row-type array-type
+/// column:type[/modifier][!]…`, where `!` means NOT NULL.
 const PG_CATALOG_COLUMNS: &str = include_str!("facts/pg_catalog.txt");
 const INFORMATION_SCHEMA_COLUMNS: &str = include_str!("facts/information_schema.txt");
 const SYS_COLUMNS: &str = include_str!("facts/sys.txt");
-/// `@relation`, then its rows, tab-separated.
+/// The constant rows of the system catalogs. Each relation has a line `@name`, followed by its rows
+/// with tab-separated columns.
 const ROWS: &str = include_str!("facts/rows.txt");
-/// The OID and name of each function that those rows refer to.
+/// The OID and name of each function that the catalog rows in `ROWS` refer to.
 const FUNCTION_NAMES: &str = include_str!("facts/function_names.txt");
-/// `oid name result argument…`: the input and output functions of the types.
+/// The input and output functions of the types, one per line: `oid name result argument…`.
 const TYPE_FUNCTIONS: &str = include_str!("facts/type_functions.txt");
 
 fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
@@ -253,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_relation_files_parse_completely() {
+    fn system_catalog_definition_files_parse_completely() {
         let lines = |text: &str| text.lines().count();
         let expected =
             lines(PG_CATALOG_COLUMNS) + lines(INFORMATION_SCHEMA_COLUMNS) + lines(SYS_COLUMNS);
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn static_rows_parse_with_all_columns() {
+    fn built_in_catalog_rows_parse_with_all_columns() {
         for line in ROWS.lines().filter(|line| line.starts_with('@')) {
             let name = &line[1..];
             let relation = relations().iter().find(|r| r.name == name).expect("a relation");

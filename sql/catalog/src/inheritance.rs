@@ -15,7 +15,7 @@ use crate::{AttributeNumber, Catalog, Column, Constraint, ConstraintKind, Relati
 /// A table's place in `INHERITS` hierarchies. Partitions do not use it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Inheritance {
-    /// In declaration order.
+    /// The parent tables, in declaration order.
     pub parents: Vec<Oid>,
     /// Columns that are only inherited and not also declared locally. Such a column is dropped when
     /// the last parent that has it drops it.
@@ -69,7 +69,8 @@ impl Relation {
         link.inherited.iter().chain(&link.indexes).find(|pair| pair.0 == object).map(|pair| pair.1)
     }
 
-    /// The inverse of [`Relation::parent_object`].
+    /// Given an index, constraint or other object of the parent table, returns this partition's
+    /// copy of it. The inverse of [`Relation::parent_object`].
     pub fn child_object(&self, of_parent: Oid) -> Option<Oid> {
         let link = self.partition.as_ref()?;
         let mut pairs = link.inherited.iter().chain(&link.indexes);

@@ -303,7 +303,7 @@ fn function_name(catalog: &Catalog, function: &FunctionDef) -> String {
     qualified(schema, &function.name)
 }
 
-/// `name(type, type)`.
+/// The function's name and argument types, as in `name(type,type)`.
 pub fn function_signature(catalog: &Catalog, function: &FunctionDef) -> String {
     let arguments: Vec<String> =
         function.arguments.iter().map(|argument| format_type(catalog, *argument, -1)).collect();

@@ -15,13 +15,14 @@ pub struct Operator {
     pub name: String,
     pub schema: Oid,
     pub owner: Oid,
-    /// 0 for a prefix operator.
+    /// The type of the left operand, or 0 for a prefix operator.
     pub left: Oid,
     pub right: Oid,
     pub result: Oid,
-    /// 0 for a shell: an operator that was named as a commutator or negator before it was created.
+    /// The function that implements the operator. 0 for a shell: an operator that was named as a
+    /// commutator or negator before it was created.
     pub function: Oid,
-    /// 0 if none.
+    /// The commutator operator, or 0 if there is none.
     pub commutator: Oid,
     pub negator: Oid,
     /// The selectivity estimators. They are only stored and displayed.

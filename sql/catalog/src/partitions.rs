@@ -237,7 +237,7 @@ pub enum Comparison {
 /// them.
 #[derive(Clone, Debug)]
 pub struct Restriction {
-    /// Position in the key.
+    /// The position of the restricted column in the partition key.
     pub column: usize,
     pub comparison: Comparison,
     pub values: Vec<Datum>,
@@ -289,7 +289,8 @@ impl Members {
     pub fn find(&self, key: &[Datum]) -> SqlResult<Option<Oid>> {
         let hash = self.hash(key)?;
         let found = match self.strategy {
-            // The members are sorted by their bounds, with the default partition last.
+            // Use binary search: the partitions are sorted by their bounds, with the default
+            // partition last.
             Strategy::Range => {
                 let above = self.members.partition_point(|(_, bound)| {
                     matches!(bound, Bound::Range { from, .. } if place(from, key) != Ordering::Greater)
@@ -352,8 +353,8 @@ impl Members {
         })
     }
 
-    /// The default partition can be pruned if the restrictions fix the key, and each possible key
-    /// belongs to another partition.
+    /// Whether the default partition may hold rows that satisfy `restrictions`. It holds none if
+    /// they limit the key to a set of values that all belong to other partitions.
     fn default_may_match(&self, restrictions: &[Restriction]) -> SqlResult<bool> {
         const NULL: &[Datum] = &[Datum::Null];
         let choices: Option<Vec<&[Datum]>> = (0..self.width)
@@ -456,8 +457,8 @@ fn allows(restriction: &Restriction, value: &Datum) -> bool {
     }
 }
 
-/// Whether a range may have rows that satisfy the restrictions. A key column is considered only if
-/// the restrictions fix all columns before it.
+/// Whether a range partition may have rows that satisfy the restrictions. A key column is
+/// considered only if the restrictions limit every earlier column to one value.
 fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
     if restrictions.iter().any(|restriction| restriction.comparison == Comparison::IsNull) {
         return false;

@@ -35,10 +35,10 @@ pub struct PresentAccess {
     version: Timestamp,
     changed_policies: BTreeSet<Oid>,
     superseded: BTreeSet<Oid>,
-    /// The catalog belongs to a historical read.
+    /// Whether the catalog is used by a historical read, such as AS OF SYSTEM TIME.
     is_past: bool,
-    /// The committed catalog whose access rules an open transaction last merged; `None` if the
-    /// catalog is itself a committed one.
+    /// In an open transaction's catalog, the committed catalog from which it last took its
+    /// privileges. `None` if this catalog is itself a committed one.
     committed: Option<Arc<Catalog>>,
     /// Roles that have gained a privilege since an open transaction's snapshot.
     roles_with_new_access: BTreeSet<Oid>,
@@ -55,7 +55,8 @@ impl Catalog {
         self.present_access.committed.as_deref().unwrap_or(self)
     }
 
-    /// Whether this catalog is a result of [`Catalog::with_access_of`].
+    /// Whether this catalog combines past definitions with present privileges, for a historical
+    /// read. See [`Catalog::with_access_of`].
     pub fn is_past(&self) -> bool {
         self.present_access.is_past
     }

@@ -53,7 +53,8 @@ pub struct ClusterLocks {
     parent: Weak<AdvisoryLocks>,
     began: Instant,
     sessions: Mutex<LeasedSessions>,
-    /// Held during a renewal, so that two sessions do not each start an epoch.
+    /// Held while the node's advisory lock lease is renewed, so that two sessions do not each start
+    /// a new epoch of the lease.
     renewing: tokio::sync::Mutex<()>,
 }
 
@@ -61,7 +62,8 @@ pub struct ClusterLocks {
 #[derive(Clone, Copy)]
 struct Actor {
     owner: LockOwner,
-    /// A commit of the session may still be undecided, and must not take effect after the change.
+    /// Whether the outcome of one of the session's commits is still unknown. That commit must then
+    /// be prevented from taking effect after the lock's row has changed.
     is_in_doubt: bool,
 }
 
@@ -105,7 +107,7 @@ impl ClusterLocks {
         self.services.upgrade().is_some_and(|services| services.node.others_commit())
     }
 
-    /// `None` for a session without locks.
+    /// Identifies a session for changing a lock's row. `None` if the session has no advisory locks.
     fn actor(&self, services: &Services, process_id: i32) -> Option<Actor> {
         self.sessions
             .lock()
@@ -113,8 +115,8 @@ impl ClusterLocks {
             .map(|session| Actor::new(services, process_id, session))
     }
 
-    /// Applies `change` to one lock, and commits the row if it differs. `change` runs again for
-    /// each attempt.
+    /// Applies `change` to one advisory lock, and commits the lock's row if it has changed.
+    /// `change` is called again whenever that commit is retried.
     fn change<T>(
         services: &Services,
         actor: Actor,
@@ -145,7 +147,8 @@ impl ClusterLocks {
         services.block_on(services.run_internal_transaction(make))
     }
 
-    /// As [`super::LockService::obtain`].
+    /// Takes an advisory lock that is stored in the cluster's system rows. Arguments and result are
+    /// those of [`super::LockService::obtain`].
     pub fn obtain(
         &self,
         wanted: &LockRequest,
@@ -260,7 +263,8 @@ impl ClusterLocks {
         }
     }
 
-    /// As [`super::LockService::fence`].
+    /// Makes the commit of a session that holds advisory locks fail if their lease was lost. See
+    /// [`super::LockService::fence`].
     pub fn fence(
         &self,
         services: &Services,
@@ -268,8 +272,9 @@ impl ClusterLocks {
         request: &mut CommitRequest,
     ) -> Result<bool, Refusal> {
         let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(false) };
-        // Reading the leases at the watermark finds any revocation up to the transaction's
-        // snapshot. The fence checks added below find any revocation after the snapshot.
+        // Check whether the node's advisory lock lease was revoked. Reading the leases at the
+        // watermark finds any revocation up to the transaction's snapshot. The conflict checks
+        // added below find any later one.
         let leases = Leases::read(services, services.storage.watermark())
             .map_err(|error| Refusal::unavailable(error.to_string()))?;
         if !leases.covers(owner) {
@@ -296,8 +301,8 @@ impl ClusterLocks {
         let attempts = services.config.advisory_lock_lease.as_secs();
         let services = Arc::downgrade(&services);
         let work = async move {
-            // Retries stop after one lease period. A node that could not commit for that long has
-            // lost its lease, which invalidates the entries.
+            // Retry the release for at most one lease period. A node that could not commit for that
+            // long has lost its lease, which invalidates the session's locks anyway.
             for _ in 0..attempts {
                 let services = services.clone();
                 let ended = runtime::spawn_blocking(move || match services.upgrade() {
@@ -320,7 +325,8 @@ impl ClusterLocks {
         self.sessions.lock().process_ids()
     }
 
-    /// `process_id` may belong to a session of another node.
+    /// The sessions that block the advisory lock request of `process_id`, which may be a session of
+    /// another node.
     pub fn blockers_of(&self, process_id: i32) -> Vec<LockOwner> {
         let blockers = || {
             let services = self.services().ok()?;
@@ -338,8 +344,8 @@ impl ClusterLocks {
         all.map(|all| pg_locks_rows(&all)).unwrap_or_default()
     }
 
-    /// Stores a lock that was taken while the node was single. Fails if another node has taken it
-    /// first.
+    /// Writes to the system rows an advisory lock that was granted in memory while this node was
+    /// the only one. Fails if another node has taken the lock first.
     pub fn adopt(&self, name: LockName, holders: &[Holder<LockOwner>]) -> SqlResult<()> {
         let services = self.services()?;
         let enter = |held: &Holder<LockOwner>| {
@@ -359,7 +365,8 @@ impl ClusterLocks {
         })
     }
 
-    /// Puts a session under the node's lease, which is renewed from now on.
+    /// Registers a session under the node's advisory lock lease, and makes sure that a task keeps
+    /// renewing the lease. `count` updates the session's lock counts.
     fn enter(
         &self,
         services: &Arc<Services>,
@@ -373,8 +380,8 @@ impl ClusterLocks {
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }
-        // Only releasing a lock lets another session proceed, so taking one need not fence off the
-        // session's undecided commits.
+        // Taking a lock need not invalidate the session's commits whose outcome is unknown. That is
+        // needed only when a lock is released, which lets another session proceed.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, session) })
     }
 
@@ -383,7 +390,8 @@ impl ClusterLocks {
         self.sessions.lock().valid_lease(then)
     }
 
-    /// The lease, renewed or replaced unless it is valid for `time` from now.
+    /// Returns a lease for the node's advisory locks that is valid for at least `time` from now.
+    /// Renews or replaces the current lease if necessary.
     async fn lease_valid_for(&self, services: &Services, time: Duration) -> SqlResult<Lease> {
         if let Some(lease) = self.lease_after(services, time) {
             return Ok(lease);
@@ -463,8 +471,8 @@ fn wait(
         }
         let tau = services.storage.watermark();
         let lock = rows::read(services, &Leases::read(services, tau)?, name, tau)?;
-        // A session that is missing from the queue has no blockers either, and `attempt` queues it
-        // again.
+        // Try to take the lock if nothing blocks this session. That includes the case that the
+        // session is missing from the queue; `attempt` then queues it again.
         if lock.blockers_of(owner).is_empty() && attempt()? {
             return Ok(());
         }

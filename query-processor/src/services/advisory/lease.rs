@@ -39,14 +39,14 @@ const LEASE_ROW: u8 = 0;
 pub const LOCK_ROW: u8 = 1;
 const FENCE: u8 = 2;
 
-/// A lease as stored.
+/// A node's advisory lock lease, in the form in which its system row stores it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Lease {
     pub epoch: u64,
     pub until: Timestamp,
 }
 
-/// A key of the lock table.
+/// Builds a key in the system table that stores advisory locks and their leases.
 pub fn key(parts: &[&[u8]]) -> Bytes {
     let start = prefix(LOCK_TABLE, PRIMARY_INDEX);
     [&[&start[..]], parts].concat().concat().into()
@@ -64,18 +64,21 @@ pub fn session_fence(owner: LockOwner) -> Bytes {
     [&lease_fence(owner.node, owner.epoch)[..], &owner.process_id.to_be_bytes()].concat().into()
 }
 
-/// Whether a commit that was refused on this key had lost its advisory locks.
+/// Whether `refused`, the key on which a commit conflicted, is an advisory lock fence. If so, the
+/// committing session had lost its advisory locks.
 pub fn is_fence(refused: &[u8]) -> bool {
     refused.starts_with(&key(&[&[FENCE]]))
 }
 
-/// The checks that are added to the commit of a lock holder.
+/// The conflict checks that are added to every commit of a session that holds advisory locks. They
+/// make the commit fail if the session has lost its locks.
 pub fn fence_checks(owner: LockOwner) -> [Check; 2] {
     let keys = [lease_fence(owner.node, owner.epoch), session_fence(owner)];
     keys.map(|key| Check { key, class: ConflictClass::Read })
 }
 
-/// Deletes a row or writes a fence.
+/// A write that deletes `key`. It serves both to delete a row and to write a fence key, which never
+/// has a row.
 pub fn deletion(key: Bytes) -> Write {
     Write { key, value: None, class: Some(ConflictClass::Exclusive) }
 }
@@ -93,7 +96,7 @@ pub fn lost() -> SqlError {
 
 /// The stored leases of all nodes.
 pub struct Leases {
-    /// The value of a node's lease is its epoch.
+    /// Each node's lease, with the lease's epoch as its value.
     by_node: locks::lease::Leases<u32, Timestamp, u64>,
     now: Timestamp,
 }
@@ -114,8 +117,8 @@ impl Leases {
         self.by_node.get_valid(owner.node, self.now) == Some(&owner.epoch)
     }
 
-    /// The writes that revoke all expired leases. A transaction that rewrites a lock's row without
-    /// the sessions of those leases must include these writes.
+    /// The writes that revoke all expired advisory lock leases. A transaction that removes the
+    /// sessions of such a lease from a lock's row must include these writes.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
         let expired = self.by_node.expired(self.now);
         expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revoking_a_lease_conflicts_with_the_commits_of_its_sessions_only() {
+    fn revoking_an_advisory_lock_lease_aborts_only_its_own_sessions_commits() {
         let mut by_node = locks::lease::Leases::default();
         *by_node.grant(1, Timestamp(99)) = 7;
         *by_node.grant(2, Timestamp(100)) = 8;

@@ -16,9 +16,10 @@ use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The longest time for which a wait for the mutex may block a worker of the runtime.
 const SHORT_MUTEX_WAIT: Duration = Duration::from_millis(10);
-/// Locks that are in use at the same time.
+/// The most advisory locks that may be in use at the same time.
 const MAXIMUM_LOCKS: usize = 100_000;
-/// Sessions that wait at the same time. Each occupies a thread.
+/// The most sessions that may wait for advisory locks at the same time. Each waiting session
+/// occupies a thread.
 const MAXIMUM_WAITING: usize = 256;
 
 /// The outcome of a request for an in-memory lock.
@@ -26,7 +27,8 @@ const MAXIMUM_WAITING: usize = 256;
 pub enum Attempt {
     Granted,
     Busy,
-    /// Another node has joined. Nothing was granted, and the request must go to the stored lock.
+    /// Another node has joined, so locks are no longer kept in memory. Nothing was granted, and the
+    /// caller must request the lock from the cluster's system rows.
     InCluster,
 }
 
@@ -73,15 +75,16 @@ impl State {
 }
 
 impl LocalLocks {
-    /// [`LocalLocks::move_holders`] holds the mutex across commits, which need the runtime's
-    /// workers. So a long wait for it must not block a worker.
+    /// Locks the state without blocking a runtime worker for long. [`LocalLocks::move_holders`]
+    /// holds the mutex across commits, and those commits need the workers.
     fn lock(&self) -> MutexGuard<'_, State> {
         let guard = self.state.try_lock_for(SHORT_MUTEX_WAIT);
         guard.unwrap_or_else(|| tokio::task::block_in_place(|| self.state.lock()))
     }
 
-    /// `has_cluster` is evaluated under the mutex, so no lock is granted here after
-    /// [`LocalLocks::move_holders`].
+    /// Tries to take an in-memory lock without waiting. `has_cluster` is evaluated under the mutex,
+    /// so that no lock is granted in memory after [`LocalLocks::move_holders`] has moved the locks
+    /// to the cluster.
     pub fn try_acquire(
         &self,
         wanted: &LockRequest,
@@ -127,7 +130,8 @@ impl LocalLocks {
             if state.update(name, |lock| lock.try_acquire(owner, mode, scope)) {
                 break Ok(Attempt::Granted);
             }
-            // Only a new wait can close a cycle, so one search is enough.
+            // Search for a deadlock only when the wait begins, because only a new wait can complete
+            // a cycle of waiting sessions.
             if std::mem::take(&mut is_first_round)
                 && let Some(deadlock) = find_deadlock(owner, |member| state.awaited_by(member))
             {
@@ -186,8 +190,9 @@ impl LocalLocks {
         state.locks.values().all(|lock| lock.holders().is_empty()).then(action).is_some()
     }
 
-    /// Removes the holders of each lock and passes them to `publish`. The mutex is held throughout,
-    /// so a concurrent release finds its lock either here or where it was published.
+    /// Removes the holders of each in-memory lock and passes them to `publish`, which stores them
+    /// in the cluster. The mutex is held throughout, so a concurrent release finds its lock either
+    /// in memory or in the cluster.
     pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
         self.lock().locks.retain(|name, lock| {
             let holders = lock.take_holders();

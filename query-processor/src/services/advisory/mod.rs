@@ -39,8 +39,8 @@ const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
 type Lock = ReentrantLock<LockOwner>;
 
-/// A session, with the epoch of the lease that it holds its locks under. It is stored in the rows
-/// of its locks.
+/// Identifies a session that holds or waits for advisory locks, with the epoch of its node's lease
+/// at that time. It is stored in the rows of those locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 struct LockOwner {
     node: u32,
@@ -72,7 +72,7 @@ impl LockRequest {
 
 /// The limits of a session's wait for a lock.
 pub struct Waiter<'a> {
-    /// `lock_timeout`.
+    /// The longest time to wait, from the setting `lock_timeout`.
     pub timeout: Option<Duration>,
     /// Fails when the statement is cancelled.
     pub interrupted: &'a dyn Fn() -> SqlResult<()>,
@@ -103,13 +103,15 @@ pub trait LockService: Send + Sync {
     /// The process ids of the sessions that hold a lock or wait for one; an id may repeat.
     fn sessions(&self) -> Vec<i32>;
 
+    /// The process ids of the sessions that block this session's advisory lock request, for
     /// `pg_blocking_pids`.
     fn blockers_of(&self, process_id: i32) -> Vec<i32>;
 
     /// The rows of `pg_locks`.
     fn shown(&self) -> Vec<AdvisoryLock>;
 
-    /// Makes the commit of a lock holder conditional on its lease. If it returns `true`, call
+    /// If the session holds advisory locks, adds checks to `request` that make the commit fail if
+    /// the locks' lease was lost. If the result is `true`, the caller must call
     /// [`LockService::commit_decided`] once the commit's outcome is known.
     fn fence(
         &self,
@@ -159,7 +161,7 @@ impl Drop for HeldLock {
 #[derive(Default)]
 pub struct AdvisoryLocks {
     local: LocalLocks,
-    /// `None` only in unit tests.
+    /// The locks that are stored in system rows, for use in a cluster. `None` only in unit tests.
     cluster: Option<ClusterLocks>,
     this: Weak<AdvisoryLocks>,
     /// The task of [`AdvisoryLocks::watch_for_join`] is running.
@@ -179,7 +181,8 @@ impl AdvisoryLocks {
         self.cluster.as_ref()?.services().ok()
     }
 
-    /// The stored locks, if there are other nodes that commit.
+    /// The advisory locks in the cluster's system rows, or `None` while this node is the only one
+    /// that commits.
     fn in_cluster(&self) -> Option<&ClusterLocks> {
         self.cluster.as_ref().filter(|cluster| cluster.is_needed())
     }
@@ -215,8 +218,8 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Starts a task that publishes the in-memory locks if another node joins. It runs while there
-    /// are any.
+    /// Starts a task that moves the in-memory locks to the cluster's system rows if another node
+    /// joins. The task runs as long as any lock is held in memory.
     fn watch_for_join(&self) {
         if let Some(services) = self.services()
             && !self.is_watching.swap(true, Ordering::AcqRel)
@@ -235,11 +238,11 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Stores the in-memory locks if the node is now part of a cluster. Returns `true` if there
-    /// were none.
+    /// Moves the in-memory locks to the system rows if the node is now part of a cluster. Returns
+    /// `true` if no lock was held in memory.
     fn publish_local_locks(&self) -> bool {
-        // The flag is cleared under the mutex, so a lock that is taken afterwards starts a new
-        // task.
+        // Clear `is_watching` under the locks' mutex, so that a lock taken afterwards starts a new
+        // task that watches for joining nodes.
         if self.local.if_none_held(|| self.is_watching.store(false, Ordering::Release)) {
             return true;
         }
@@ -247,7 +250,8 @@ impl AdvisoryLocks {
         false
     }
 
-    /// Moves all in-memory holders to the stored locks, unless the node is still single.
+    /// Moves all in-memory advisory locks to the cluster's system rows. Does nothing while this
+    /// node is the only one.
     fn move_to_cluster(&self) {
         let Some((cluster, services)) = self.in_cluster().zip(self.services()) else { return };
         self.local.move_holders(|name, holders| {
@@ -275,7 +279,8 @@ impl LockService for AdvisoryLocks {
     }
 
     fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
-        // The lock is in memory if it was taken on a single node and has not been published.
+        // Try memory first: a lock that was taken on a single node stays there until it is moved to
+        // the cluster's rows.
         self.local.release(wanted, scope)
             || self.cluster.as_ref().is_some_and(|cluster| cluster.release(wanted, scope))
     }
@@ -380,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn transaction_lock_survives_unlock_all_and_ends_with_its_guard() {
+    fn advisory_xact_lock_survives_unlock_all_and_is_released_on_drop() {
         let locks = Arc::new(AdvisoryLocks::default());
         let one = wanted(1, 7, Mode::Exclusive);
         let held = HeldLock::acquire(locks.clone(), &one, None).expect("no error").expect("free");
@@ -434,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn waiter_that_closes_a_cycle_gets_a_deadlock_error() {
+    fn advisory_lock_wait_that_completes_a_cycle_gets_a_deadlock_error() {
         let (locks, registry) = (Arc::new(AdvisoryLocks::default()), registry());
         locks.acquire(&wanted(1, 7, Mode::Exclusive), None).expect("no error");
         locks.acquire(&wanted(2, 8, Mode::Exclusive), None).expect("no error");

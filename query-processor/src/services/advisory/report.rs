@@ -7,7 +7,8 @@ use types::{SqlError, sqlstate};
 
 use crate::services::advisory::{Lock, LockName, LockOwner};
 
-/// The holders by process id and lock, then the waiters by the start of their wait.
+/// The `pg_locks` rows of advisory locks: first the holders, ordered by process id and lock, then
+/// the waiters, ordered by the start of their wait.
 pub fn pg_locks_rows<'a>(
     locks: impl IntoIterator<Item = (&'a LockName, &'a Lock)>,
 ) -> Vec<AdvisoryLock> {

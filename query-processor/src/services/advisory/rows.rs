@@ -55,7 +55,7 @@ pub fn write(name: LockName, lock: &Lock) -> Write {
     Write { key: lock_key(name), value, class: Some(ConflictClass::Exclusive) }
 }
 
-/// One lock as of `tau`. `leases` must have been read at the same timestamp.
+/// Reads one advisory lock as of `tau`. `leases` must have been read at the same timestamp.
 pub fn read(
     services: &Services,
     leases: &Leases,
@@ -68,7 +68,7 @@ pub fn read(
     }
 }
 
-/// As [`read`], for all locks.
+/// Reads all advisory locks as of `tau`, as [`read`] does for one.
 pub fn read_all(
     services: &Services,
     leases: &Leases,
@@ -104,26 +104,27 @@ mod tests {
     }
 
     #[test]
-    fn advisory_row_key_round_trips() {
+    fn advisory_lock_row_key_round_trips() {
         assert_eq!(name_of(&lock_key(NAME)), Some(NAME));
     }
 
     #[test]
-    fn advisory_row_keeps_the_released_format() {
+    fn advisory_lock_row_encoding_is_backward_compatible() {
         let mut lock = Lock::default();
         for scope in [Session, Session, Transaction] {
             assert!(lock.try_acquire(ONE, Exclusive, scope));
         }
         lock.enqueue(Waiter { owner: TWO, mode: Shared, since: 3 });
-        // Each list: length, node, epoch, process id (zigzag), mode. Then the two counts, or
-        // `since` (zigzag).
+        // The row holds the list of holders, then the list of waiters. Each list here is: its
+        // length, node, epoch, process id (zigzag), mode, and then a holder's two counts or a
+        // waiter's `since` (zigzag).
         let released = [&[1, 1, 5, 18, 1, 2, 1][..], &[1, 2, 6, 18, 0, 6]].concat();
         assert_eq!(stored(&lock), released);
         assert_eq!(loaded(&released, |_| true), lock);
     }
 
     #[test]
-    fn stored_lock_excludes_other_nodes_until_release_or_lease_expiry() {
+    fn advisory_lock_row_excludes_other_nodes_until_release_or_lease_expiry() {
         let mut lock = Lock::default();
         assert!(lock.try_acquire(ONE, Exclusive, Session));
         let before = loaded(&stored(&lock), |_| true);
@@ -142,7 +143,7 @@ mod tests {
         assert!(lock.try_acquire(TWO, Exclusive, Transaction));
         assert!(lock.waiters().is_empty());
 
-        // The lease of node 1 expires instead.
+        // Second case: node 1 does not release the lock, but its lease expires.
         let mut lock = loaded(&value, |owner| owner.node != 1);
         assert!(lock.try_acquire(TWO, Exclusive, Transaction));
         assert!(lock.release(TWO, Exclusive, Transaction));

@@ -1,4 +1,5 @@
-//! Tracks the sessions of this node that depend on its lease. A state machine without I/O.
+//! Tracks the sessions of this node that depend on the node's advisory lock lease. A state machine
+//! without I/O.
 
 use std::collections::HashMap;
 
@@ -10,11 +11,12 @@ use crate::services::advisory::lease::Lease;
 /// A session that holds advisory locks, waits for one, or may have left an entry in a lock's row.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeasedSession {
-    /// The epoch of the lease that it took its locks under.
+    /// The epoch of the node's lease under which the session took its advisory locks.
     pub epoch: u64,
-    /// The total over all of its locks, including one that it is waiting for.
+    /// The counts of all the session's advisory locks added together, including a lock that it is
+    /// waiting for.
     pub locks: Counts,
-    /// Commits that were submitted and may still take effect.
+    /// The number of the session's commits that were submitted and may still take effect.
     pub undecided_commits: u32,
 }
 
@@ -59,7 +61,8 @@ impl LeasedSessions {
         *holder
     }
 
-    /// Changes a session's counts. Without locks it no longer depends on the lease.
+    /// Applies `change` to a session's counts. A session that is left without locks is removed,
+    /// because it no longer depends on the lease.
     pub fn update(&mut self, process_id: i32, change: impl FnOnce(&mut LeasedSession)) {
         let Some(holder) = self.sessions.get_mut(&process_id) else { return };
         change(holder);
@@ -72,8 +75,8 @@ impl LeasedSessions {
         self.sessions.remove(&process_id)
     }
 
-    /// The sessions that have lost their locks. They stay here until they end, so that their
-    /// commits stay fenced.
+    /// The sessions that have lost their advisory locks with the node's lease. They stay registered
+    /// until they end, so that their commits keep being refused.
     pub fn lost(&self, now: Timestamp) -> Vec<i32> {
         let epoch = self.valid_lease(now).map(|lease| lease.epoch);
         let lost = self.sessions.iter().filter(|(_, holder)| Some(holder.epoch) != epoch);
@@ -85,7 +88,8 @@ impl LeasedSessions {
         !std::mem::replace(&mut self.has_renewer, true)
     }
 
-    /// Whether the renewal task must continue. If not, the next session starts a new one.
+    /// Whether the task that renews the lease must continue, which it must while any session is
+    /// registered. Otherwise the next session to register starts a new task.
     pub fn keeps_renewer(&mut self) -> bool {
         self.has_renewer = !self.sessions.is_empty();
         self.has_renewer
@@ -101,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn new_lease_epoch_does_not_revive_holders_and_spares_sessions_without_locks() {
+    fn lapsed_advisory_lease_permanently_affects_only_sessions_that_held_locks() {
         let mut holders = LeasedSessions::default();
         holders.renewed(Lease { epoch: 1, until: second(10) });
         for process_id in [5, 6] {

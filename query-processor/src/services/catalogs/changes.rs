@@ -9,14 +9,17 @@ use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{ChangeWatch, ReadStorage};
 use protocol::threshold::Threshold;
 
-/// Changes kept. A catalog that is further behind is refreshed from all descriptors.
+/// The most descriptor changes that are remembered. A catalog that is further behind is refreshed
+/// by reading all descriptors.
 const CHANGES_MAX: Threshold = Threshold::new(4_096, 2..=64);
 
 #[derive(Default)]
 pub struct DescriptorChanges {
-    /// `None` before the first update, and in a query processor process.
+    /// Reports which descriptor keys have changed in storage. `None` before the first update, and
+    /// in a query processor child process.
     watch: Option<Arc<dyn ChangeWatch>>,
-    /// Keys, each with a timestamp at or after its change; ascending.
+    /// The keys of changed descriptors, each with a timestamp at or after its change, in ascending
+    /// timestamp order.
     log: VecDeque<(Timestamp, Bytes)>,
     /// `log` has all changes after this timestamp.
     complete_after: Timestamp,

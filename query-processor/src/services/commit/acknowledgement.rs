@@ -1,8 +1,9 @@
 //! Waits until a commit is durable and visible, with a single wake-up of the connection task.
 //!
-//! The decision arrives on a node thread and visibility on a crossbar thread. Waking the connection
-//! is a large part of the cost of a short commit, so the thread that gets the decision registers
-//! the connection's waker for visibility instead of waking it.
+//! The commit's outcome arrives on one thread, and the news that storage has applied it on a
+//! crossbar thread. Waking the connection task is a large part of the cost of a short commit. So
+//! the thread that gets the outcome does not wake the task; it registers the task's waker to be
+//! called when the commit is visible.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,15 +27,16 @@ enum State {
     Done,
 }
 
-/// The connection's side: resolves when the commit is visible or rejected, or its outcome is
-/// unknown.
+/// The future that a session awaits after submitting a commit. It resolves when the commit is
+/// visible or refused, or when its outcome turns out to be unknown.
 pub struct Acknowledgement {
     state: Arc<Mutex<State>>,
 }
 
-/// The committing task's side, which reports the outcome.
+/// The sending half of a commit's acknowledgement. The task that runs the commit reports the
+/// outcome through it.
 pub struct Decision {
-    /// `None` once the outcome is reported.
+    /// The state shared with the `Acknowledgement`. `None` once the outcome has been reported.
     state: Option<Arc<Mutex<State>>>,
 }
 
@@ -77,7 +79,8 @@ fn report(state: &Mutex<State>, result: Result<Visible, CommitFailure>) {
                 visible.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
             });
             match is_ready {
-                // A completed future must not be polled again.
+                // The future `visible` has completed and must not be polled again, so store a ready
+                // future in its place.
                 true => {
                     (State::AwaitingVisibility(tau, Box::pin(std::future::ready(Ok(())))), true)
                 }
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgement_wakes_once_when_the_commit_is_visible() {
+    fn commit_acknowledgement_wakes_the_session_once_when_visible() {
         let count = Arc::new(Count::default());
         let (decision, mut acknowledgement) = channel();
         assert!(poll(&mut acknowledgement, &count).is_pending());
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgement_keeps_an_outcome_reported_before_the_first_poll() {
+    fn commit_acknowledgement_keeps_an_outcome_reported_before_the_first_poll() {
         let count = Arc::new(Count::default());
         let (mut decision, mut acknowledgement) = channel();
         let visible = Box::pin(std::future::ready(Ok(())));
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_decision_gives_an_unknown_outcome() {
+    fn commit_outcome_is_unknown_if_its_task_ends_without_reporting() {
         let count = Arc::new(Count::default());
         let (decision, mut acknowledgement) = channel();
         assert!(poll(&mut acknowledgement, &count).is_pending());

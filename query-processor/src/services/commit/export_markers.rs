@@ -1,5 +1,5 @@
-//! Markers that are added to a commit's writes for the export of commits lost in a failover. They
-//! are written from cluster version 3 on.
+//! Markers are extra writes in a commit. They give information to the tool that exports the commits
+//! lost in a failover, and are written from cluster version 3 on.
 //!
 //! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is
 //! neither replicated nor archived.
@@ -19,8 +19,8 @@ fn arguments(commit: &DecidedTransaction, index: SystemIndex) -> impl Iterator<I
     commit.writes.iter().filter_map(move |write| write.key.strip_prefix(&start[..]))
 }
 
-/// Marks a TRUNCATE. Descriptors cannot tell it from a rewrite, because both give the table new
-/// storage.
+/// A write that marks the commit as a TRUNCATE of `table`. The descriptors alone cannot distinguish
+/// TRUNCATE from a table rewrite, because both give the table a new storage id.
 pub fn truncated(table: Oid) -> Write {
     marker(SystemIndex::TruncatedMarkers, &table.to_be_bytes())
 }
@@ -30,8 +30,8 @@ pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
     tables.map(|oid| Oid::from_be_bytes(*oid)).collect()
 }
 
-/// Marks that the transaction committed its first rows ahead at `tau`. Under READ COMMITTED its
-/// last snapshot is later than that.
+/// A write that records `tau` as the time at which the transaction first committed rows ahead. It
+/// is needed because under READ COMMITTED the transaction's final snapshot is later than that.
 pub fn loaded_since(tau: Timestamp) -> Write {
     marker(SystemIndex::LoadedSinceMarkers, &tau.0.to_be_bytes())
 }

@@ -21,14 +21,17 @@ use protocol::transaction::Gap;
 use crate::services::claim::data_conflict;
 use crate::services::commit::revalidation::{Invalid, rows_of};
 
-/// Most gaps hold only their neighbour.
+/// How many index entries are read at a time. It is small because most gaps hold only one entry,
+/// the nearest one below the new row.
 const BATCH_ENTRIES: usize = 4;
 
-/// Checks that no entry was added to `gap` between the timestamps `before` and `after`. Returns the
-/// key at which the gap starts from `after` on, which is lower if its neighbour was deleted.
+/// Checks that no index entry was added between the timestamps `before` and `after` to the gap: the
+/// key range in which an exclusion constraint's check found no conflict. Returns the key at which
+/// the gap starts from `after` on. That key is lower than before if the existing entry that bounded
+/// the gap was deleted.
 ///
-/// Entries are compared without the keys of their rows, since a new primary key changes nothing for
-/// the constraint.
+/// Entries are compared without the primary keys of their rows, since a new primary key changes
+/// nothing for the constraint.
 pub fn validate(
     storage: &dyn ReadStorage,
     Gap { floor, range }: &Gap,
@@ -46,7 +49,9 @@ pub fn validate(
     compare(entries(before)?, entries(after)?, floor, &range.start)
 }
 
-/// Both lists descend from the end of the gap to `floor`.
+/// Compares a gap's index entries at two timestamps. Fails if an entry was added to the gap;
+/// otherwise returns the key at which the gap now starts. `before` and `after` yield the entries in
+/// descending order, from the end of the gap to `floor`.
 fn compare(
     mut before: impl Iterator<Item = Result<Bytes, ReadError>>,
     mut after: impl Iterator<Item = Result<Bytes, ReadError>>,
@@ -81,7 +86,8 @@ fn compare(
 mod tests {
     use super::*;
 
-    /// Each letter is an entry, and `0` the floor.
+    /// Runs `compare` on a gap in which each letter is an index entry and `0` is the lowest
+    /// possible key.
     fn new_start(before: &str, after: &str, start: char) -> Option<char> {
         let key = |letter: char| Bytes::from(vec![letter as u8]);
         let entries =
@@ -91,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusion_gap_conflicts_with_inserts_and_extends_past_deleted_entries() {
+    fn exclusion_constraint_range_conflicts_with_inserts_and_widens_after_deletes() {
         for (before, after, start, expected) in [
             ("bdf", "bdf", 'd', Some('d')),
             ("bdf", "cd", 'd', Some('d')),
@@ -102,7 +108,7 @@ mod tests {
             ("bd", "", 'd', Some('0')),
             ("bd", "bc", 'd', None),
             ("bd", "a", 'd', None),
-            // The neighbour is the transaction's own entry.
+            // The gap starts at `d`, an entry that only the transaction itself has written.
             ("b", "a", 'd', Some('d')),
             ("bd", "b", '0', Some('0')),
             ("", "b", '0', None),

@@ -18,7 +18,7 @@ struct TransactionRecord {
     id: TransactionId,
     process_id: i32,
     database: Oid,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the transaction began, in microseconds since 2000-01-01 UTC.
     began_at: i64,
     at: i64,
     state: &'static str,
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_is_bounded_and_records_loser_and_winner() {
+    fn recent_commit_list_is_bounded_and_records_both_sides_of_a_conflict() {
         let history = History::default();
         let id = |number| TransactionId(Uuid::from_u128(number));
         for number in 0..CAPACITY as u128 + 5 {

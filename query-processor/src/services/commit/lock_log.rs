@@ -25,13 +25,14 @@ pub enum Lock {
     Definition(TableId),
 }
 
-/// Whether a check of this class must be logged. A committed read is not, because it conflicts with
-/// no later commit.
+/// Whether a key that was checked in this class must be recorded in the lock log. A read need not
+/// be, because once committed it conflicts with no later commit.
 fn is_lock(class: ConflictClass) -> bool {
     class != ConflictClass::Read
 }
 
-/// Adds the request's list to its writes, if it has anything to list.
+/// Adds to the request a write of its lock log entry, which lists what the commit has locked. Adds
+/// nothing if the list is empty.
 pub fn append(request: &mut CommitRequest) {
     let mut list = Vec::new();
     for check in &request.checks {
@@ -85,7 +86,8 @@ pub fn visit<E: From<ReadError>>(
             for claim in Claim::decode_all(row.value)? {
                 let lock = match claim.class {
                     Some(class) if is_lock(class) => Lock::Key(claim),
-                    // Nodes of release 0.2.0 list the read of a sequence's fence.
+                    // Skip entries that are not locks. Nodes of release 0.2.0 also log the read of
+                    // a sequence's fence key.
                     Some(_) => continue,
                     None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
                 };
@@ -93,8 +95,8 @@ pub fn visit<E: From<ReadError>>(
             }
         }
     }
-    // Garbage collection may have removed log rows during the scan. This read fails if `before` is
-    // below the horizon.
+    // Garbage collection may have removed lock log rows during the scan. Detect that with a read at
+    // `before`, which fails if that timestamp is no longer retained.
     storage.get(&[], before)?;
     Ok(())
 }

@@ -22,11 +22,12 @@ use crate::services::commit::revalidation::{Revalidation, Scope};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::services::{Services, micros_of};
 
-/// Distinguishes a relation's two lock ids. The write id is the relation's OID, and the read id is
-/// the OID with this bit set. No OID has this bit.
+/// Table-level conflict checks use two ids for each relation: one for its writers, which is its
+/// OID, and one for its readers, which is the OID with this bit set. No OID has this bit.
 const READ_BIT: u32 = 1 << 31;
 
-/// The lock id that orders readers of a relation against ACCESS EXCLUSIVE.
+/// The id under which a commit reports that it has read `relation`. DDL in ACCESS EXCLUSIVE mode
+/// claims the same id, and so conflicts with that commit.
 pub fn read_id(relation: Oid) -> TableId {
     TableId(relation | READ_BIT)
 }
@@ -43,7 +44,8 @@ pub enum CommitFailure {
     Refused(Refusal),
     /// The commit may have taken effect.
     Unknown {
-        /// The id for a status query, if it differs from the request's.
+        /// The id under which the commit was last submitted, if it differs from the request's id. A
+        /// query for the outcome must use this id.
         attempt: Option<TransactionId>,
         reason: String,
     },
@@ -56,8 +58,9 @@ impl Services {
         self.commit_with(submit::TRIES, None, request, None)
     }
 
-    /// As [`Services::commit_visibly`], for a session's transaction. With a `scope`, a snapshot
-    /// that is too old for the adjudicators is revalidated in storage.
+    /// Commits a session's transaction, like [`Services::commit_visibly`]. If `scope` is given and
+    /// the snapshot is too old for the adjudicators, the transaction is revalidated against
+    /// storage.
     pub(crate) fn commit_for(
         &self,
         session: i32,
@@ -105,8 +108,9 @@ impl Services {
             .commit_submitted(self, session, &request)
             .map(|submitted| (submitted, Arc::clone(monitor), Arc::clone(&self.clock)));
         // A cluster node may be partitioned just after a commit, so a session waits only a bounded
-        // time for visibility: its next snapshot waits for the commit anyway. Internal work and
-        // jobs read at the watermark, so their commits must be visible.
+        // time for its commit to reach local storage. That is safe, because the session's next
+        // snapshot waits for the commit anyway. Internal transactions and jobs read at the
+        // watermark, so their commits wait without a limit.
         let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
         let may_be_unseen =
             session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
@@ -140,8 +144,8 @@ impl Services {
         make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,
     ) -> SqlResult<T> {
         const TRIES: usize = 200;
-        /// Later attempts first wait for storage to catch up, since the conflicting commit may not
-        /// be applied here yet.
+        /// After this many tries, each retry first waits for storage to catch up, since the
+        /// conflicting commit may not have been applied on this node yet.
         const QUICK_TRIES: usize = 8;
         let mut last = None;
         for attempt in 0..TRIES {

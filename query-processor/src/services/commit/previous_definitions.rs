@@ -12,14 +12,15 @@ use protocol::key::{
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
-/// Definitions beyond this size are left out, and the export treats them as unknown.
+/// The size limit of the previous descriptor values that are recorded with one commit. Descriptors
+/// beyond the limit are left out, and the export treats them as unknown.
 const MAXIMUM_BYTES: usize = 1 << 20;
 
 /// Descriptor keys with their values before the commit; `None` for a new object.
 pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
 
-/// If `request` writes descriptors, adds the row with their previous values. This applies from
-/// cluster version 3 on, and only in a cluster that has had a standby.
+/// If `request` writes descriptors, adds to it a system row that holds their previous values. This
+/// applies from cluster version 3 on, and only in a cluster that has had a standby.
 ///
 /// Descriptor writes are checked for conflicts, so if the request commits, the values read here are
 /// exactly the ones that it replaces.

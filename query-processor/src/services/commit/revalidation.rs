@@ -70,8 +70,8 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// The large transaction that the commit at `tau` published, if `lock` is on that transaction's
-/// decision key.
+/// If `lock`, which the commit at `tau` held, is on the decision key of a large transaction that
+/// this commit published, returns that transaction's state.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -81,13 +81,16 @@ pub fn published_by(
     Ok(State::read(&**storage, large, tau)?.filter(|state| state.phase == Phase::Published))
 }
 
-/// Checks claims against the commits of one interval. Call [`Validator::check_locks`] first.
+/// Checks a transaction's writes and locks for conflicts with the commits of one time interval.
+/// Call [`Validator::check_locks`] before the other checks.
 pub struct Validator<'a> {
     storage: &'a Arc<dyn ReadStorage>,
     interval: (Timestamp, Timestamp),
-    /// Prefixes that only the transaction itself has written.
+    /// The key prefixes of the tables and indexes that the transaction has created. No other
+    /// transaction has written there.
     private: &'a [Vec<u8>],
-    /// The large transactions whose claims are checked too.
+    /// Readers of the staged writes and locks of other large transactions. The validator checks for
+    /// conflicts with these as well.
     others: Vec<BlockReader>,
 }
 
@@ -110,12 +113,13 @@ impl<'a> Validator<'a> {
             && !is_private(protocol::key::PREFIX_BYTES)
     }
 
-    /// Adds a large transaction that is prepared at the end of the interval.
+    /// Also checks for conflicts with a large transaction that is prepared at the end of the
+    /// validated interval.
     pub fn add_prepared(&mut self, state: &State) {
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
 
-    /// Adds a large transaction that was published at `tau`.
+    /// Also checks for conflicts with a large transaction that was published at `tau`.
     pub fn add_published(&mut self, state: &State, tau: Timestamp) {
         self.others.push(BlockReader::new(self.storage, state, tau));
     }
@@ -129,8 +133,8 @@ impl<'a> Validator<'a> {
         self.check_range(&RangeCheck { start: role.into(), end })
     }
 
-    /// Reads the lock log. `conflicts` tells whether the transaction conflicts with a lock of
-    /// another commit.
+    /// Checks the locks of the commits in the interval, as recorded in the lock log. `conflicts`
+    /// returns whether this transaction conflicts with a given lock of another commit.
     pub fn check_locks(
         &mut self,
         mut conflicts: impl FnMut(TransactionId, &Lock) -> Result<bool, ReadError>,
@@ -152,7 +156,8 @@ impl<'a> Validator<'a> {
         })
     }
 
-    /// `claims` are in key order.
+    /// Checks `claims`, which must be in key order, for conflicts with other transactions in the
+    /// interval.
     pub fn check_claims(&mut self, claims: &[Claim]) -> Result<(), Invalid> {
         for other in &mut self.others {
             for claim in claims {
@@ -230,23 +235,25 @@ pub(super) fn rows_of(
 /// The facts about a session's transaction that revalidation needs beyond its commit request.
 #[derive(Clone, Default)]
 pub struct Scope {
-    /// Whether the transaction has locked its keys. If so, a `Refusal::Fenced` on one of them comes
-    /// from the lock's previous holder, and need not be a real conflict.
+    /// Whether the transaction holds row locks on its keys. If so, a `Refusal::Fenced` on such a
+    /// key is caused by the commit of the lock's previous holder, and need not be a real conflict.
     pub is_locking: bool,
-    /// Ascending prefixes of the tables and indexes that the transaction has created.
+    /// The key prefixes of the tables and indexes that the transaction has created, in ascending
+    /// order.
     pub private: Vec<Vec<u8>>,
-    /// The tables whose rows the transaction's [`SchemaUse::DefinitionAndRows`] claims may depend
-    /// on.
+    /// The tables whose rows the transaction's DDL may depend on. Revalidation needs them for the
+    /// request's [`SchemaUse::DefinitionAndRows`] entries.
     pub tables: Vec<TableId>,
     /// For each checked range that is the `Gap` of an exclusion constraint, maps the range's end to
     /// the gap's `floor`.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
-    /// The ids of requests without writes that the transaction has submitted at an old snapshot.
-    /// Their votes may still be held.
+    /// The ids of the requests without writes that were submitted before the commit to validate
+    /// part of the transaction. Shards that voted for them may still hold their keys.
     pub probes: Vec<TransactionId>,
 }
 
-/// Moves the snapshot of a refused request forward.
+/// Gives a refused commit request a later snapshot, after checking in storage that nothing
+/// conflicts with it up to that snapshot.
 #[derive(Clone)]
 pub struct Revalidation {
     pub storage: Arc<dyn ReadStorage>,
@@ -255,10 +262,11 @@ pub struct Revalidation {
 }
 
 impl Revalidation {
-    /// Whether the refusal may not be a real conflict, so that revalidation in storage is
-    /// worthwhile. Besides a snapshot that is too old, this includes a large transaction's fence,
-    /// which several tables share, and a change in a gap, where adjudicators cannot tell an added
-    /// entry from a removed one.
+    /// Whether the refusal might not be a real conflict, so that revalidation against storage is
+    /// worthwhile. One such case is a snapshot that is too old. Another is a large transaction's
+    /// fence, because several tables share one fence. A third is a change in the range of an
+    /// exclusion constraint check, because adjudicators cannot tell an added entry from a removed
+    /// one.
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
@@ -271,8 +279,9 @@ impl Revalidation {
         }
     }
 
-    /// Returns the request with a later snapshot, or its real conflict. Adds the probe that it
-    /// submits to `probes`.
+    /// Revalidates `request` against storage. Returns it with a later snapshot if nothing
+    /// conflicts, and otherwise the conflict. If this submits a separate commit to validate
+    /// table-level claims, its id is added to `probes`.
     pub async fn advance(
         &self,
         commit: &dyn Commit,
@@ -296,10 +305,11 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Validates the claims that conflict with all users of a table, by committing them in a
-    /// separate request without writes. Storage cannot validate them, because it does not record a
-    /// table's readers. This works only if the adjudicators' history reaches back to the snapshot.
-    /// Returns that commit's id and timestamp.
+    /// Validates the request's claims that conflict with all users of a table, such as those of
+    /// DDL, by committing them in a separate request without writes. Revalidation against storage
+    /// cannot check them, because storage does not record a table's readers. This works only if the
+    /// adjudicators' conflict history reaches back to the snapshot. Returns the id and timestamp of
+    /// the separate commit.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

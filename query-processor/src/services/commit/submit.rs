@@ -15,34 +15,37 @@ use uuid::Uuid;
 use crate::services::commit::CommitFailure;
 use crate::services::commit::revalidation::Revalidation;
 
-/// The most attempts of a commit, unless the last one was rejected because a shard had no leader.
+/// How often a commit is submitted at most. The limit is higher if the last submission was refused
+/// because a shard had no leader.
 pub const TRIES: usize = 6;
-/// The most attempts of a commit in locking mode. Such applications have no retry loop, so the
-/// attempts must outlast the elections of several shards.
+/// How often a commit in locking mode is submitted at most. Applications that use this mode do not
+/// retry transactions, so the submissions must outlast leader elections in several shards.
 pub const LOCKING_TRIES: usize = 8;
-/// The most attempts during an election. A shard rejects at once until its new leader has synced an
-/// entry. The pauses add up to six seconds.
+/// How often a commit is submitted at most while a shard elects a leader. The shard refuses at once
+/// until its new leader has synced an entry; the pauses between the submissions add up to six
+/// seconds.
 const LEADER_TRIES: usize = 8;
-/// A request with more writes than this is not copied for a retry, unless it may have to be
-/// revalidated.
+/// The most writes for which a request is copied so that it can be resubmitted. A larger request is
+/// copied only if it may have to be revalidated.
 const WRITES_MAX: usize = 10_000;
-/// The pause before the second attempt without a leader. It doubles for each later one.
+/// The pause before a commit is submitted for the second time when its shard has no leader. The
+/// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The pause after an attempt has conflicted with the vote of an earlier attempt. A vote lasts a
-/// little over a second.
+/// The pause before a commit is resubmitted after it conflicted with a shard's vote for its own
+/// earlier submission. Such a vote expires after a little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// The total time for which a commit is retried while a shard has no leader. One slow refusal does
 /// not mean that the quorum is lost: a leader with a slow disk may transfer its leadership while it
 /// holds the request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The ids of a commit's attempts differ in these bits only.
+/// When a commit is resubmitted, its new id differs from the original id only in these bits.
 const ATTEMPT_MASK: u128 = 0b111;
 const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES <= LEADER_TRIES);
 const _: () = assert!(LEADER_TRIES as u128 <= ATTEMPT_MASK + 1);
 
-/// A new commit id. It is a UUIDv7 of cluster time, by which a status query knows whether its
-/// outcome is still retained.
+/// Generates a commit id. It is a UUIDv7 that holds the cluster time, so a status query can tell
+/// from the id whether the commit's outcome is still retained.
 pub fn new_commit_id(time: Timestamp) -> TransactionId {
     let builder = uuid::Builder::from_unix_timestamp_millis(time.0 / 1_000_000, &rand::random());
     TransactionId(builder.into_uuid())
@@ -54,7 +57,7 @@ pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -
     CommitRequest { id, tau_start, writes, row_deltas, checks, ranges, schema }
 }
 
-/// `id`, then all other ids under which the same commit may be attempted.
+/// Yields `id`, then every other id under which the same commit may be resubmitted.
 pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
     (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
 }
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn expired_votes_are_retried_under_a_new_id() {
+    async fn commit_with_expired_shard_votes_is_retried_under_a_new_id() {
         let (result, attempts) =
             run(2, Refusal::Expired, Outcome::Committed { tau_commit: Timestamp(7) }).await;
         assert!(matches!(result, Ok(Timestamp(7))));
@@ -225,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn retries_are_bounded_and_skip_permanent_refusals() {
+    async fn commit_retries_are_bounded_and_skip_permanent_refusals() {
         let (result, attempts) =
             run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
         assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn own_vote_matches_only_attempts_of_the_same_commit() {
+    fn commit_retry_recognizes_conflicts_with_its_own_earlier_submissions() {
         let [id, unrelated] = [0x10, 0x20].map(|number| TransactionId(Uuid::from_u128(number)));
         let retry = attempt_ids(id).nth(1).expect("several attempts");
         let (table, key) = (protocol::TableId(2_000), bytes::Bytes::new());
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unknown_outcome_reports_the_last_attempt_id() {
+    async fn unknown_commit_outcome_reports_the_id_of_the_last_submission() {
         let (result, attempts) =
             run(1, Refusal::Expired, Outcome::Unknown { reason: "lost".to_owned() }).await;
         let Err(CommitFailure::Unknown { attempt, .. }) = result else { panic!("{result:?}") };
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_refusals_of_a_deposed_leader_are_retried_until_the_leader_timeout() {
+    async fn commit_refused_slowly_by_a_deposed_leader_is_retried_until_timeout() {
         let refusal = || Refusal::unavailable("leadership lost");
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =
@@ -270,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn missing_leader_is_retried_but_full_disk_is_not() {
+    async fn commit_is_retried_without_a_leader_but_not_on_a_full_disk() {
         let refusal = |reason: &str| Refusal::unavailable(reason);
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =

@@ -29,7 +29,8 @@ pub use xid::{Xid, XidAllocator};
 
 /// The most that another node's clock is assumed to be ahead of this node's.
 pub const MAXIMUM_SKEW_NANOS: u64 = 60_000_000_000;
-/// How often old records are deleted while new ones are written.
+/// How often expired transaction outcome records are deleted, as long as new ones are being
+/// written.
 const EXPIRY_PERIOD_NANOS: u64 = 60_000_000_000;
 
 /// The outcome of a transaction, as a status query reports it.
@@ -38,7 +39,8 @@ pub enum Status {
     Committed,
     Aborted,
     InProgress,
-    /// Too old, or possibly from a release that kept no records.
+    /// The outcome is not known: the transaction is too old, or may be from a release that kept no
+    /// outcome records.
     Unknown,
 }
 
@@ -63,13 +65,13 @@ impl Status {
     }
 }
 
-/// The time for new transaction ids. The watermark keeps them increasing over a restart with a
-/// clock that was set back.
+/// The time to put in a new transaction id. It is at least the watermark, so that ids keep
+/// increasing after a restart with a clock that was set back.
 pub fn now(services: &Services) -> Timestamp {
     services.clock.now().latest.max(services.storage.watermark())
 }
 
-/// The last period in which old outcome records were deleted.
+/// The number of the last expiry period in which this node deleted old transaction outcome records.
 #[derive(Default)]
 pub struct OutcomeExpiry(AtomicU64);
 
@@ -97,7 +99,8 @@ pub fn declared_aborted() -> SqlError {
     .detail("Its status was queried while its node could not be reached.")
 }
 
-/// Adds the outcome record to a commit whose snapshot is final.
+/// Adds to `request` the row that records `xid` as committed. Fails if a status query has already
+/// declared `xid` aborted. The request's snapshot must be final.
 pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest) -> SqlResult<()> {
     if records::read(services, xid, request.tau_start)?.is_some() {
         return Err(declared_aborted());
@@ -106,7 +109,8 @@ pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest)
     Ok(())
 }
 
-/// Commits a transaction that has an id and no writes. Its snapshot may be of any age.
+/// Commits a transaction that has no writes but has asked for its id, by storing the outcome
+/// `committed` for that id. The transaction's snapshot may be of any age.
 pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
     let make = |tau| match records::read(services, xid, tau)? {
         Some(_) => Err(declared_aborted()),

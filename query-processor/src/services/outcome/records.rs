@@ -17,7 +17,7 @@ use crate::errors;
 use crate::services::Services;
 use crate::services::outcome::{Status, Xid};
 
-/// Records deleted in one transaction.
+/// The most expired outcome records that are deleted in one transaction.
 const EXPIRY_BATCH: usize = 1_000;
 
 pub fn key(xid: Xid) -> Bytes {

@@ -8,19 +8,20 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// The low bits of an id's microseconds are replaced by the low bits of the global database's
-/// epoch. So a new primary whose clock is behind does not repeat the last ids of earlier primaries.
+/// These low bits of the time in a transaction id are replaced by the low bits of the global
+/// database's epoch. Thus a new primary whose clock is behind does not repeat the last ids of
+/// earlier primaries.
 const EPOCH_MASK: i64 = 0b11;
 /// The difference between consecutive ids of one node.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
 /// 2020-01-01 in Unix microseconds. An id has 51 bits for the microseconds since then, which last
 /// until 2091.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
-/// Version 8 (custom) and the RFC 9562 variant.
+/// The UUID bits for version 8 (custom) and the RFC 9562 variant.
 const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
 
-/// Microseconds since 2020, then the assigning node's id. Ids are unique without coordination, and
-/// their age can be read from them.
+/// A transaction id: microseconds since 2020 in the high bits, and the assigning node's id in the
+/// low bits. Ids are unique without coordination, and their age can be read from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Xid(pub i64);
 
@@ -48,12 +49,14 @@ impl Xid {
     }
 }
 
-/// A successor uses its predecessor's bits, because its own could be those of another live node.
+/// The bits of a transaction id that identify the node. A node with a successor id uses the bits of
+/// its original id, because the low bits of the successor id could equal those of another live
+/// node.
 fn node_bits(node: u32) -> i64 {
     i64::from(node_id::original(node)) & NODE_MASK
 }
 
-/// Allocates the increasing ids of one node.
+/// Allocates increasing transaction ids on one node.
 #[derive(Default)]
 pub struct XidAllocator {
     next: AtomicI64,
@@ -88,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_ids_do_not_collide_with_other_nodes() {
+    fn xids_of_a_rejoined_node_do_not_collide_with_those_of_other_nodes() {
         let first_xid = |node| XidAllocator::default().next(NOW, node, 1);
         assert!(first_xid(1_000_003).is_from(1_000_003));
         assert!((4..4096).all(|node| first_xid(node) != first_xid(1_000_003)));

@@ -32,7 +32,8 @@ pub enum Request {
     /// Answered once the node has applied all commits up to this timestamp.
     CatchUp(Timestamp),
     SequenceBlocks(Vec<Oid>),
-    /// Sent to one node, the sequence's allocator.
+    /// Requests sequence values that are ordered across nodes. Sent only to the node that allocates
+    /// the sequence's values.
     OrderedValues(OrderedRequest),
 }
 
@@ -77,7 +78,7 @@ pub trait PeerNetwork: Send + Sync {
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
-/// Lists the sessions of the node's query processor processes. Blocks.
+/// Lists the sessions of the node's query processor processes. Blocks the calling thread.
 pub(crate) trait SessionSource: Send + Sync {
     fn sessions(&self) -> Vec<SessionActivity>;
 }
@@ -112,7 +113,8 @@ impl Peers {
         self.network.get()
     }
 
-    /// From the first call on, the node's sessions are those of these query processor processes.
+    /// Makes the node list its sessions from its query processor child processes. Only the first
+    /// call has an effect.
     pub(crate) fn use_processes(&self, processes: Arc<dyn SessionSource>) {
         self.processes.get_or_init(|| processes);
     }
@@ -135,8 +137,8 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         }
         Request::OrderedValues(request) => {
             let serve = move || services.shared.sequences.serve_ordered(&services, request);
-            // After an error the requester reserves a block itself, and reports the error if it
-            // recurs.
+            // On an error, send no response. The requesting node then reserves a block of values
+            // itself, and reports the error if it recurs there.
             Response::OrderedValues(runtime::spawn_blocking(serve).await.ok()?.ok()?)
         }
     })

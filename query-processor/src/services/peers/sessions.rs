@@ -11,8 +11,8 @@ use session::CancelRegistry;
 use crate::services::Services;
 use crate::services::peers::{Replies, Response};
 
-/// No query processor lists a session while it moves between two of them. A listing waits this long
-/// for it to reappear.
+/// How long a listing of sessions waits for a missing session to reappear. While a session moves
+/// between two query processors, neither of them lists it.
 const MOVE_TIMEOUT: Duration = Duration::from_millis(500);
 const MOVE_PAUSE: Duration = Duration::from_millis(10);
 

@@ -18,10 +18,10 @@ use crate::services::sequences::ordered::{self, OrderedRequest};
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, interruptible};
 
-/// The first block of a sequence on a node, and the largest.
+/// The number of values in a node's first block of a sequence, and in the largest block.
 const SMALLEST_BLOCK: i64 = 32;
 const LARGEST_BLOCK: i64 = 8_192;
-/// Blocks grow while one lasts less than this.
+/// If a block of sequence values is used up within this time, the next block is twice as large.
 const BLOCK_TIME: Duration = Duration::from_secs(1);
 
 /// Consecutive unused values of one block.
@@ -56,7 +56,7 @@ impl ValueRange {
     }
 }
 
-/// How far a node has used its block.
+/// A node's position in its reserved block of a sequence's values.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BlockPosition {
     sequence: Oid,
@@ -64,12 +64,12 @@ pub struct BlockPosition {
     last_value: i64,
 }
 
-/// A reserved block, of which at least one value has been used.
+/// A block of sequence values that this node has reserved, of which at least one has been used.
 struct Block {
     unused: ValueRange,
     definition: Sequence,
-    /// The rows that the reservation wrote. While storage has the same rows, this is the cluster's
-    /// newest block.
+    /// The sequence's stored state as this block's reservation wrote it. As long as storage holds
+    /// the same state, no node has reserved a later block.
     stored: Stored,
     epoch_checked_at: Timestamp,
     /// The global database's epoch when the block was reserved. The block is invalid in a later
@@ -129,13 +129,13 @@ impl Block {
 
 type Slot = Mutex<Option<Block>>;
 
-/// The mutex's holder may be waiting for a commit. The commit needs the runtime's workers, so this
-/// never blocks one.
+/// Locks `slot` without blocking a worker thread of the runtime. The mutex's holder may be waiting
+/// for a commit, and that commit needs the workers to make progress.
 fn lock(slot: &Slot) -> MutexGuard<'_, Option<Block>> {
     slot.try_lock().unwrap_or_else(|| tokio::task::block_in_place(|| slot.lock()))
 }
 
-/// At most one block for each sequence.
+/// The blocks of sequence values that this node has reserved, at most one for each sequence.
 #[derive(Default)]
 pub struct Blocks {
     slots: DashMap<Oid, Arc<Slot>>,
@@ -146,7 +146,8 @@ impl Blocks {
         self.slots.get(&oid).map(|slot| Arc::clone(&slot))
     }
 
-    /// Drops this node's block if another node has reserved a later one.
+    /// Discards this node's reserved block of sequence values if another node has reserved a later
+    /// block.
     fn drop_unless_newest(&self, services: &Services, oid: Oid) -> SqlResult<()> {
         let Some(slot) = self.existing(oid) else { return Ok(()) };
         let mut held = interruptible::lock(&slot)?;

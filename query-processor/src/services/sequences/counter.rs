@@ -7,7 +7,7 @@ use types::{SqlError, SqlResult, sqlstate};
 /// The stored position of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counter {
-    /// The next value to reserve; with `exhausted`, the last one reserved.
+    /// The next value to reserve or, if `exhausted` is set, the last value that was reserved.
     next: i64,
     exhausted: bool,
     /// `is_called` in PostgreSQL's sense: false until the first value is reserved.
@@ -61,7 +61,7 @@ impl Counter {
         self
     }
 
-    /// `last_value` and `is_called`.
+    /// The sequence's `last_value` and `is_called`, as SQL shows them.
     pub fn shown(&self, definition: &Sequence) -> (i64, bool) {
         let (first, last) = match definition.increment > 0 {
             true => (definition.minimum, definition.maximum),
@@ -69,7 +69,8 @@ impl Counter {
         };
         match self.is_called {
             true if self.exhausted => (self.next, true),
-            // The sequence has just wrapped around.
+            // The counter has just wrapped around, so the last value used was the sequence's final
+            // one.
             true if definition.cycle && self.next == first => (last, true),
             true => (self.next.wrapping_sub(definition.increment), true),
             false => (self.next, false),
@@ -113,7 +114,8 @@ pub fn reserve(
     wanted: i64,
 ) -> Option<(i64, i64, Counter)> {
     let wrapped = if definition.increment > 0 { definition.minimum } else { definition.maximum };
-    // The limits may have changed since the counter was stored.
+    // Check the next value against the sequence's limits, which may have changed since the counter
+    // was stored.
     let step = if counter.exhausted { definition.increment } else { 0 };
     let limits = definition.minimum..=definition.maximum;
     let first = counter.next.checked_add(step).filter(|next| limits.contains(next));
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn reserve_stops_at_the_limit_and_wraps_only_with_cycle() {
+    fn sequence_reservation_stops_at_the_limit_and_wraps_only_with_cycle() {
         let start = Counter { next: 8, exhausted: false, is_called: true };
         let (first, count, after) =
             reserve(start, &definition(1, 1, 10, false), 32).expect("three left");
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn last_value_covers_a_block_that_ends_at_the_limit() {
+    fn sequence_last_value_is_the_limit_after_reserving_all_remaining_values() {
         for cycle in [false, true] {
             for (increment, limit) in [(1, 10), (-1, 1)] {
                 let definition = definition(increment, 1, 10, cycle);
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn reserve_does_not_overflow_at_i64_max() {
+    fn sequence_reservation_does_not_overflow_at_i64_max() {
         let start = Counter { next: i64::MAX, exhausted: false, is_called: true };
         let (first, count, after) =
             reserve(start, &definition(1, 1, i64::MAX, false), 32).expect("one left");

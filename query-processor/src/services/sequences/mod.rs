@@ -56,10 +56,10 @@ pub trait SequenceAllocator: Send + Sync {
         sequences: Vec<(Oid, Sequence)>,
     ) -> SqlResult<Vec<(i64, bool)>>;
 
-    /// Drops the node's block of a sequence.
+    /// Discards the node's reserved block of values of a sequence.
     fn forget(&self, oid: Oid);
 
-    /// One to `wanted` consecutive values.
+    /// Allocates at least one and at most `wanted` consecutive values.
     fn next_values(
         &self,
         services: &Services,
@@ -69,16 +69,17 @@ pub trait SequenceAllocator: Send + Sync {
         wanted: i64,
     ) -> SqlResult<ValueRange>;
 
-    /// Values that follow all those returned to earlier ordered requests, on any node.
+    /// Allocates values that come after all values returned to earlier calls of this method, on any
+    /// node.
     fn ordered_values(&self, services: &Services, request: OrderedRequest)
     -> SqlResult<ValueRange>;
 
-    /// As [`SequenceAllocator::ordered_values`], on the node that a request was sent to.
+    /// Serves a request that [`SequenceAllocator::ordered_values`] has sent to this node.
     fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange>;
 
     /// Takes back unused values, unless later ones have been handed out.
     fn give_back(&self, oid: Oid, values: ValueRange);
 
-    /// How far this process has used its block, if it holds one.
+    /// This process's position in its reserved block of the sequence's values, if it holds a block.
     fn position(&self, sequence: Oid) -> Option<BlockPosition>;
 }

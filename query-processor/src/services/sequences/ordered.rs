@@ -18,23 +18,26 @@ use crate::services::peers::{Request, Response};
 use crate::services::sequences::{ValueRange, key};
 use crate::services::{Services, interruptible};
 
-/// A statement fetches one value for every four that it has drawn, up to [`LARGEST_BATCH`].
+/// The batch size grows with a statement's use of a sequence: a request fetches one value for every
+/// four that the statement has drawn so far, up to [`LARGEST_BATCH`].
 const DRAWN_PER_FETCHED: i64 = 4;
 const LARGEST_BATCH: i64 = 1_024;
 
-/// A request for one to `wanted` consecutive values.
+/// A request for at least one and at most `wanted` consecutive sequence values, which must be
+/// ordered across all nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OrderedRequest {
     pub sequence: Oid,
     pub name: String,
     pub definition: Sequence,
-    /// Unused values of the session's last request, which are taken back first.
+    /// Values from the session's previous request that it did not use. The allocator takes them
+    /// back before it serves this request.
     pub left_over: Option<ValueRange>,
     pub wanted: i64,
 }
 
-/// Sends a request to the sequence's allocator. `None` if that is this node, or it has not served
-/// the request.
+/// Sends the request to the node that allocates the sequence's ordered values. Returns `None` if
+/// that node is this one, or if it did not serve the request.
 pub(super) fn forward(
     services: &Services,
     request: &OrderedRequest,
@@ -51,8 +54,8 @@ pub(super) fn forward(
     })
 }
 
-/// The values that a session's bulk statements have fetched and not used, with the generation of
-/// their sequence.
+/// For each sequence, the values that the session's bulk statements have fetched but not used, and
+/// the sequence's generation when they were fetched.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

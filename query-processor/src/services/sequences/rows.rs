@@ -20,7 +20,8 @@ use types::{Oid, SqlResult};
 use crate::services::Services;
 use crate::services::sequences::counter::{Counter, decode, encode};
 
-/// Suffixes of the counter's key, so that all keys of a sequence belong to one shard.
+/// Suffixes that turn the key of a sequence's counter into its epoch key and its fence key. With a
+/// common prefix, all keys of a sequence belong to one shard.
 const EPOCH: u8 = 1;
 const FENCE: u8 = 2;
 
@@ -36,7 +37,8 @@ fn suffixed(sequence: Oid, suffix: u8) -> Bytes {
     [&key(sequence)[..], &[suffix]].concat().into()
 }
 
-/// The stored rows of a sequence. The default is that of an unused or dropped one.
+/// The stored counter and epoch of a sequence. The default value stands for a sequence that is
+/// unused or dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stored {
     counter: Option<Bytes>,
@@ -64,7 +66,8 @@ impl Stored {
         self.counter.as_deref().map_or_else(|| Ok(Counter::new(definition)), decode)
     }
 
-    /// Whether the sequence is still in this epoch at `tau`.
+    /// Whether the sequence's epoch at `tau` is still `self.epoch`. `setval` and RESTART store a
+    /// new epoch.
     pub fn has_current_epoch(
         &self,
         services: &Services,
@@ -74,15 +77,17 @@ impl Stored {
         Ok(services.read_row(&suffixed(sequence, EPOCH), tau)? == self.epoch)
     }
 
-    /// The writes of a reservation or of `setval`.
+    /// The writes that store this sequence state when a block of values is reserved or `setval` is
+    /// called.
     pub fn update(&self, sequence: Oid) -> Vec<Write> {
         self.writes(sequence, Some(ConflictClass::Exclusive), ConflictClass::Read)
     }
 
-    /// The writes of DDL.
+    /// The writes with which DDL replaces the sequence's stored state.
     pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
-        // Nodes of cluster version 1 do not check the fence key, so in that version the write of
-        // the counter must cause the conflict.
+        // This DDL must conflict with concurrent reservations of values. Nodes of cluster version 1
+        // do not check the sequence's fence key, so in that version the write of the counter must
+        // cause the conflict.
         let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }

@@ -12,10 +12,11 @@ use protocol::{Timestamp, TransactionId};
 use crate::services::claim::Claim;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
-/// A block ends at this size. A point read of a published transaction decodes a whole one.
+/// The size at which a block of staged writes is ended. A point read of a published large
+/// transaction decodes a whole block.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
-/// Claims in key order, at least one.
+/// One staged block of a large transaction: at least one of its writes or locks, in key order.
 pub struct Block {
     /// The block's key in the staged table.
     key: Bytes,
@@ -29,14 +30,14 @@ impl Block {
         [&last_key_of(&self.key)[..], &[0]].concat().into()
     }
 
-    /// Deletes the block. The write is checked for conflicts, so that a block is resolved only
-    /// once.
+    /// The write that deletes the block. It is checked for conflicts, so that the block's writes
+    /// are moved to their tables only once.
     pub fn deletion(&self) -> Write {
         Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
     }
 
-    /// The writes that resolve the block. Its rows are written unchecked, since they change no
-    /// query result.
+    /// The writes that move the block's rows to their tables and delete the block. The rows are
+    /// written without conflict checks, since moving them changes no query result.
     pub fn resolution(&self) -> impl Iterator<Item = Write> {
         let write = |claim: &Claim| {
             Some(Write { key: claim.key.clone(), value: claim.write.clone()?, class: None })
@@ -50,18 +51,20 @@ pub struct BlockReader {
     id: TransactionId,
     tau: Timestamp,
     first_key: Bytes,
-    /// The last seek and its result, which also serves all keys up to the end of that block.
+    /// The key and result of the last `seek`. The result is also valid for all keys from that key
+    /// to the end of the block that was found.
     last: Option<(Bytes, Option<Arc<Block>>)>,
 }
 
 impl BlockReader {
-    /// `state` is the transaction's as of `tau`.
+    /// Creates a reader of a large transaction's staged blocks as of `tau`. `state` must be that
+    /// transaction's state at `tau`.
     pub fn new(storage: &Arc<dyn ReadStorage>, state: &State, tau: Timestamp) -> BlockReader {
         let (storage, first_key) = (Arc::clone(storage), state.first_key.clone());
         BlockReader { storage, id: state.id, tau, first_key, last: None }
     }
 
-    /// The first or last block that ends in `start..end`.
+    /// Reads the first staged block, in the given direction, whose last key is in `start..end`.
     fn read(
         &self,
         start: &[u8],
@@ -103,21 +106,23 @@ impl BlockReader {
         Ok(found)
     }
 
-    /// The claim on `key`. Look-ups in ascending order read each block once.
+    /// Returns the large transaction's staged write or lock on `key`. If keys are looked up in
+    /// ascending order, each block is read only once.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Claim>, ReadError> {
         let Some(block) = self.seek(key)? else { return Ok(None) };
         let position = block.claims.binary_search_by(|claim| claim.key[..].cmp(key));
         Ok(position.ok().map(|position| block.claims[position].clone()))
     }
 
-    /// The claims in `start..end`.
+    /// Iterates over the staged writes and locks whose keys are in `start..end`.
     pub fn range(&self, start: Bytes, end: Bytes, direction: Direction) -> Claims {
         let (storage, first_key) = (Arc::clone(&self.storage), self.first_key.clone());
         let reader = BlockReader { storage, first_key, last: None, ..*self };
         Claims { reader, start, end, direction, has_begun: false, ready: Vec::new() }
     }
 
-    /// The first claim that a read of `start..end` conflicts with.
+    /// The large transaction's first staged write or lock that conflicts with a read of
+    /// `start..end`.
     pub fn conflict_in(&self, start: &Bytes, end: &Bytes) -> Result<Option<Claim>, ReadError> {
         let read = Claim::lock(start.clone(), ConflictClass::Read);
         let mut claims = self.range(start.clone(), end.clone(), Direction::Ascending);
@@ -127,7 +132,7 @@ impl BlockReader {
     }
 }
 
-/// An iterator that holds one block at a time.
+/// Iterates over a large transaction's staged writes and locks, with one block in memory at a time.
 pub struct Claims {
     reader: BlockReader,
     /// The part of the range that has not been loaded into `ready`.
@@ -135,7 +140,8 @@ pub struct Claims {
     end: Bytes,
     direction: Direction,
     has_begun: bool,
-    /// Loaded claims in reverse scan order.
+    /// The claims that are loaded but not yet returned, in reverse scan order, so that the next one
+    /// is last.
     ready: Vec<Claim>,
 }
 
@@ -144,7 +150,8 @@ impl Claims {
         if self.direction == Direction::Ascending {
             return self.reader.seek(&self.start);
         }
-        // A block that ends after the range may begin inside it.
+        // In a descending scan, begin with the first block that ends at or after the end of the
+        // range, because that block may begin inside the range.
         if !std::mem::replace(&mut self.has_begun, true)
             && let Some(block) = self.reader.seek(&self.end)?
         {

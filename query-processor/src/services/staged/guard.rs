@@ -1,5 +1,5 @@
-//! The check of every commit of this node against large transactions: rules 2 to 4 of the
-//! [protocol](super).
+//! Checks every commit of this node for conflicts with large transactions. Implements rules 2 to 4
+//! of the [protocol](super).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,11 +23,12 @@ use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, decided_by, fence_of, is_block};
 use crate::services::staged::storage::StagedStorage;
 
-/// How long a commit waits for the decision of a prepared transaction that it conflicts with.
+/// How long a commit that conflicts with a prepared large transaction waits for that transaction to
+/// be published or aborted.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 const DECISION_POLL: Duration = Duration::from_millis(25);
-/// Attempts to resolve one block. An attempt fails only if another writer resolved the block first,
-/// or a leader changed.
+/// How often a writer tries to move one staged block's writes to their tables. A try fails only if
+/// another writer has moved the block first, or a leader has changed.
 const RESOLVE_ATTEMPTS: usize = 10;
 
 #[derive(Clone)]
@@ -73,13 +74,15 @@ impl StagedGuard {
         if self.node.cluster_version() >= ClusterVersion::V3 {
             previous_definitions::append(&mut request, &*self.storage);
         }
-        // Resolving a block changes no query result, so it needs no check.
+        // A commit that moves a staged block's writes to their tables changes no query result, so
+        // it needs no check against large transactions.
         if request.writes.last().is_some_and(|write| is_block(&write.key)) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // A table in which the request has only unchecked writes needs no fence check, because no
-        // other transaction uses such a table.
+        // Add a check of each table's fence against large transactions. Skip the tables in which
+        // the request has only writes without a conflict class, because no other transaction uses
+        // such a table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
@@ -114,7 +117,8 @@ impl StagedGuard {
                     }
                 }
             } else if let Some(key) = first_conflict(&mut reader, claims, request)?
-                // Two prepared transactions must not wait for each other.
+                // If this request itself publishes a prepared large transaction, fail without
+                // waiting: two prepared transactions must not wait for each other.
                 && (own.is_some() || !self.aborts(state.id).await?)
             {
                 return Err(Invalid::Refused(data_conflict(&key, None)));
@@ -128,14 +132,15 @@ impl StagedGuard {
         Ok(self.storage.watermark())
     }
 
-    /// Waits for the decision of a prepared transaction, so that a retry does not conflict with it
-    /// again. Returns whether it aborted.
+    /// Waits until the prepared large transaction `id` is published or aborted, so that a retry of
+    /// the caller's commit does not conflict with it again. Returns whether it aborted.
     async fn aborts(&self, id: TransactionId) -> Result<bool, Invalid> {
         let began = Instant::now();
         while began.elapsed() < DECISION_TIMEOUT {
             match State::read(&*self.storage, id, self.now().await?)?.map(|state| state.phase) {
                 Some(Phase::Aborted) => return Ok(true),
-                // A transaction whose state row is deleted may have been published.
+                // A missing state row means that the transaction is finished. It may have been
+                // published, so do not report it as aborted.
                 Some(Phase::Published) | None => break,
                 Some(Phase::Staging | Phase::Prepared) => tokio::time::sleep(DECISION_POLL).await,
             }
@@ -143,8 +148,8 @@ impl StagedGuard {
         Ok(false)
     }
 
-    /// Makes sure that the block with `key` is resolved, and returns a reader of the remaining
-    /// ones.
+    /// Makes sure that the staged block that contains `key` has been moved to its tables, and
+    /// returns a reader of the remaining blocks.
     async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
         let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
         for _ in 0..RESOLVE_ATTEMPTS {

@@ -17,8 +17,9 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A fence is a lock id that adjudicators track like the lock id of a table definition. All tables
-/// share `FENCES` ids starting at this one, which bounds the adjudicators' memory.
+/// The first of the ids that serve as the tables' fences against large transactions. Adjudicators
+/// track a fence like the id of a table definition. All tables share `FENCES` such ids, which
+/// bounds the adjudicators' memory.
 const FIRST_FENCE: u32 = 0xFFFF_F000;
 const FENCES: u32 = 4_096;
 
@@ -36,12 +37,14 @@ pub struct State {
     pub phase: Phase,
     /// The node that runs the transaction's session.
     pub node: u32,
-    /// Microseconds since 2000-01-01 UTC after which any node may finish the transaction.
+    /// When the transaction's lease ends, in microseconds since 2000-01-01 UTC. After that, any
+    /// node may finish the transaction.
     pub lease_until: i64,
-    /// The tables of its keys, ascending; set when it is prepared.
+    /// The tables that the large transaction writes or locks, in ascending order. Set when the
+    /// transaction is prepared.
     pub tables: Vec<TableId>,
-    /// No block is left that ends below this key. Readers start here, and so skip the tombstones of
-    /// earlier blocks.
+    /// All remaining staged blocks end at or after this key. Readers start here, to skip the
+    /// tombstones of the blocks that were already removed.
     pub first_key: Bytes,
 }
 
@@ -67,7 +70,8 @@ pub fn last_key_of(block_key: &Bytes) -> Bytes {
     block_key.slice(PREFIX_BYTES + size_of::<Uuid>()..)
 }
 
-/// The lock that publishing and aborting take.
+/// The lock on a large transaction's decision key. Both publishing and aborting take it, so only
+/// one of them can commit.
 pub fn decision(id: TransactionId) -> Check {
     Check {
         key: key(SystemIndex::StagedDecisions.number(), id, &[]),
@@ -75,7 +79,7 @@ pub fn decision(id: TransactionId) -> Check {
     }
 }
 
-/// The transaction whose decision key this is.
+/// If `key` is the decision key of a large transaction, returns that transaction's id.
 pub fn decided_by(key: &[u8]) -> Option<TransactionId> {
     id_in(key, SystemIndex::StagedDecisions.number())
 }
@@ -136,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_keys_of_a_transaction_belong_to_one_shard() {
+    fn staging_keys_of_a_large_transaction_belong_to_one_shard() {
         let (map, id) = (ShardMap::new(256), TransactionId(Uuid::from_u128(u128::MAX / 7)));
         let shard = map.shard_of(&key(PRIMARY_INDEX, id, &[]));
         assert_eq!(map.shard_of(&block_key(id, b"row")), shard);

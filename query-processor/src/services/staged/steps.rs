@@ -1,5 +1,5 @@
-//! The commits that change the state of a large transaction, and those that finish it. All of them
-//! block.
+//! The small commits that change the state of a large transaction, and those that clean up after
+//! it. All functions here block the calling thread.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -16,40 +16,45 @@ use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, decision};
 use crate::services::{Services, interruptible};
 
-/// The size limit of one step's commit. It bounds how long small commits wait behind a step, on a
-/// slow link and in storage.
+/// The most bytes and keys in one of a large transaction's small commits. This bounds how long
+/// other commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// The size of a step on a single node, where no network limits it: large enough for storage to
-/// write it straight to a file.
+/// The most bytes and keys in one staging commit of a large transaction on a single node. No
+/// network limits them there, so they are large enough for storage to write the commit straight to
+/// a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// An aborted transaction's blocks are only deleted, so a step takes more of them.
+/// The most bytes of staged blocks that one commit removes for an aborted large transaction. It
+/// exceeds `STEP_BYTES`, because these blocks are only deleted and not copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
-/// Converts a count of keys to bytes.
+/// The assumed size of one staged key and value, used to estimate a number of bytes from a number
+/// of keys.
 const TYPICAL_CLAIM_BYTES: usize = 128;
-/// How long one step is retried. Elections take a few seconds.
+/// How long one of the small commits of a large transaction is retried. It must outlast a Raft
+/// election, which takes a few seconds.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// The limits on the bytes and the keys of the next commit, after `done` keys have been committed.
+/// The most bytes and keys in the next of a large transaction's small commits, given that `done`
+/// keys have been committed so far.
 pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
     let (bytes, keys) =
         if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
     (bytes.after(done * TYPICAL_CLAIM_BYTES), keys.after(done))
 }
 
-/// When a lease that is renewed now ends.
+/// The time at which a large transaction's lease ends if it is renewed now.
 pub fn lease_end(services: &Services) -> i64 {
     let lease = i64::try_from(services.config.staged_commit_lease.as_micros());
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Commits what `make` adds to an empty request, given the transaction's state at the request's
-/// snapshot. Returns `None` if it adds nothing.
+/// Runs one small commit of the large transaction `id`. `make` gets the transaction's state at the
+/// commit's snapshot, and fills an empty request. Returns `None` if `make` adds no writes.
 ///
-/// Each step writes the state row, so a late copy of an earlier one is refused and an unknown
-/// outcome can be retried.
+/// Each such commit writes the state row, so a delayed copy of an earlier one is refused. A commit
+/// with an unknown outcome can therefore be retried.
 pub fn commit_step(
     services: &Services,
     id: TransactionId,
@@ -75,8 +80,9 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // After these refusals the retry keeps its snapshot. On a fenced key, an adjudicator lets
-        // an older transaction wait but rejects a newer one.
+        // After these refusals the commit is retried with the same snapshot. An adjudicator lets an
+        // older transaction wait for a fenced key but rejects a newer one, so a new snapshot would
+        // not help.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));
@@ -97,7 +103,8 @@ fn add_abort(state: State, request: &mut CommitRequest) {
     request.writes.push(State { phase: Phase::Aborted, ..state }.write());
 }
 
-/// Aborts the transaction unless it is decided, and leaves its blocks to [`finish`].
+/// Aborts a large transaction unless it is already published or aborted. Its staged blocks are
+/// deleted later, by [`finish`].
 pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
     let step = |state: Option<State>, request: &mut CommitRequest| {
         let is_open = |state: &State| matches!(state.phase, Phase::Staging | Phase::Prepared);
@@ -109,8 +116,9 @@ pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
     commit_step(services, id, step).map(drop)
 }
 
-/// Aborts the transaction unless it is published, then resolves or deletes its blocks. Any number
-/// of callers may do this at once. `between` runs before each commit.
+/// Finishes a large transaction. If it is published, moves its staged writes to their tables;
+/// otherwise aborts it and deletes its staged blocks. Any number of callers may do this at once.
+/// `between` runs before each commit.
 pub fn finish(
     services: &Services,
     id: TransactionId,
@@ -137,7 +145,9 @@ pub fn finish(
     }
 }
 
-/// The state row, then the writes that remove the next blocks.
+/// Returns the writes of one cleanup commit of a large transaction: the update of its state row (a
+/// deletion, if no blocks remain), then the writes that remove its next staged blocks. The rows of
+/// a published transaction's blocks are moved to their tables.
 fn remove_blocks(
     services: &Services,
     mut state: State,

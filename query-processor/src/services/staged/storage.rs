@@ -1,7 +1,8 @@
-//! Storage as SQL sees it: the tables, overlaid with the unresolved blocks of published large
-//! transactions.
+//! Storage as SQL sees it: the tables, overlaid with the writes of published large transactions
+//! that have not been moved to their tables yet.
 //!
-//! While no large transaction is prepared or published, a read costs two atomic loads more.
+//! While no large transaction is prepared or published, the overlay adds only two atomic loads to a
+//! read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,16 +23,17 @@ use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
-/// Timestamps whose pending transactions are cached.
+/// For how many timestamps the list of pending large transactions is cached.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
-/// Unresolved keys that a change watch reports at once.
+/// The most staged keys of large transactions that a change watch reports at a time.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
     tables: Arc<dyn ReadStorage>,
-    /// A value of `staged_changed_at` at which no large transaction was prepared or published.
+    /// A value of `staged_changed_at` for which it is known that no large transaction was prepared
+    /// or published. While `staged_changed_at` still has this value, reads need no overlay.
     quiet_at: AtomicU64,
-    /// Newest first.
+    /// The states of the pending large transactions at recently read timestamps, newest first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
 }
 
@@ -57,19 +59,19 @@ impl StagedStorage {
         StagedStorage { tables, quiet_at: AtomicU64::new(u64::MAX), cache: Mutex::default() }
     }
 
-    /// Storage without the blocks.
+    /// The underlying storage, without the staged writes of large transactions.
     pub fn tables(&self) -> &Arc<dyn ReadStorage> {
         &self.tables
     }
 
-    /// Whether it is known that no large transaction is pending at `tau`, which storage has
-    /// reached.
+    /// Whether it is known that no large transaction is prepared or published at `tau`. Storage
+    /// must have reached `tau`.
     pub fn is_quiet(&self, tau: Timestamp) -> bool {
         let changed = self.tables.staged_changed_at();
         changed <= tau && self.quiet_at.load(Ordering::Relaxed) == changed.0
     }
 
-    /// The transactions that are prepared or published at `tau`.
+    /// The large transactions that are prepared or published at `tau`.
     pub fn pending(&self, tau: Timestamp) -> Result<Arc<[State]>, ReadError> {
         let watermark = self.tables.watermark();
         if tau > watermark {
@@ -91,8 +93,8 @@ impl StagedStorage {
         Ok(states)
     }
 
-    /// Readers for the published transactions that `is_wanted` chooses. No two of them write the
-    /// same key.
+    /// Readers of the staged writes of the large transactions that are published at `tau` and
+    /// satisfy `is_wanted`. No two of these transactions write the same key.
     fn published(
         &self,
         tau: Timestamp,
@@ -120,14 +122,15 @@ impl StagedStorage {
     }
 }
 
-/// The write of `key` in one of the readers' transactions, if any; `Some(None)` is a deletion.
+/// The staged write of `key` in any of the large transactions that `readers` read. `Some(None)` is
+/// a deletion.
 fn staged_write(
     readers: &mut [BlockReader],
     key: &[u8],
 ) -> Result<Option<Option<Bytes>>, ReadError> {
     for reader in readers {
         if let Some(value) = reader.get(key)?.and_then(|claim| claim.write) {
-            // The value must not keep its block in memory.
+            // Copy the value, so that it does not keep the whole staged block in memory.
             return Ok(Some(value.as_deref().map(Bytes::copy_from_slice)));
         }
     }
@@ -208,9 +211,9 @@ impl ReadStorage for StagedStorage {
         stored.retain(|one| {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
-        // The keys left in `stored` have the same value at `before` and at `after`. For a key in an
-        // unresolved block, the first change in storage only moves the value to its table, and does
-        // not count.
+        // The keys left in `stored` were rewritten in storage but have the same value at `before`
+        // and at `after`. Report them as changed, except where the only rewrite moved a large
+        // transaction's value from its staged block to its table.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
@@ -241,8 +244,8 @@ impl ReadStorage for StagedStorage {
     }
 }
 
-/// A change watch that reports a large transaction's keys as soon as it is published, and not only
-/// when its blocks are resolved.
+/// A watch for changed keys that reports a large transaction's keys as soon as it is published, and
+/// not only when its writes are moved to their tables.
 struct Watch {
     resolved: Arc<dyn ChangeWatch>,
     storage: StagedStorage,

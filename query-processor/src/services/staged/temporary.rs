@@ -19,11 +19,11 @@ use crate::services::commit::CommitFailure;
 use crate::services::commit::submit::{new_commit_id, request_at};
 use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
 
-/// Writes and locks in key order. Temporary tables come last.
+/// The writes and locks of a large transaction in key order. Those of temporary tables come last.
 pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
 
-/// Commits the writes in small steps, and returns the timestamp of the last. Blocks, and ignores
-/// interrupts.
+/// Commits a large transaction's writes to temporary tables in several small commits, and returns
+/// the timestamp of the last one. Blocks the calling thread, and ignores interrupts.
 pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     let (mut writes, mut bytes) = (Vec::new(), 0);
     let mut done_bytes = 0;
@@ -39,8 +39,8 @@ pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     if writes.is_empty() { Ok(Timestamp::ZERO) } else { commit(services, &writes) }
 }
 
-/// An unknown outcome is not retried: the first attempt could still overwrite what the session
-/// commits next.
+/// Commits one batch of writes to temporary tables. A commit with an unknown outcome is not
+/// retried, because it could still take effect later and overwrite what the session commits next.
 fn commit(services: &Services, writes: &[Write]) -> SqlResult<Timestamp> {
     let began = Instant::now();
     loop {

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn binary_reader_handles_split_input_and_rejects_bad_signature() {
+    fn copy_binary_reader_handles_split_input_and_rejects_bad_signature() {
         let mut bytes = header();
         bytes.extend_from_slice(&[0, 2, 0, 0, 0, 1, b'x', 255, 255, 255, 255]);
         bytes.extend_from_slice(&trailer());

@@ -42,7 +42,7 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
             write_line(output, &header, &options, &[])
         })?;
     }
-    // The binary header shares a message with what follows it.
+    // The binary header is sent in the same CopyData message as the data that follows it.
     let mut header = if is_binary { binary::header() } else { Vec::new() };
     let (formats, mut codec) = (vec![Format::Binary; columns.len()], environment.codec(charset));
     let mut sent = 0;

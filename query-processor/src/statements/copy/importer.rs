@@ -20,7 +20,7 @@ use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused}
 use crate::statements::find_relation;
 use crate::wire::Format;
 
-/// Rows inserted between two interrupt checks.
+/// How many rows are inserted between two checks for interrupts.
 const INSERT_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// The state of one COPY FROM.
@@ -178,7 +178,8 @@ impl Importer {
         Ok(rows)
     }
 
-    /// Inserts the rows that `bytes` completes. `last` marks the end of the input.
+    /// Consumes the next chunk of COPY input, and inserts the rows that are now complete. `last`
+    /// marks the end of the input.
     pub fn take(&mut self, bytes: &[u8], last: bool) -> SqlResult<()> {
         limits::reserve(bytes.len());
         let reader = match &mut self.reader {
@@ -245,7 +246,8 @@ impl Importer {
         self.insert_batch(rows)
     }
 
-    /// Inserts rows that come with their line numbers, and names the line in an error.
+    /// Inserts rows, each given with its line number in the input. An error reports the line of the
+    /// failing row.
     fn insert_batch(&mut self, rows: Vec<(u64, Row)>) -> SqlResult<()> {
         let mut current = None;
         self.pipeline.prefetch(rows.iter().map(|(_, row)| row))?;
@@ -313,7 +315,8 @@ impl Importer {
     }
 
     fn text_row(&self, fields: Vec<Field>) -> SqlResult<Row> {
-        // A row without columns is an empty line.
+        // If no columns are being copied, an empty line is a valid row, although it parses as one
+        // field.
         let is_blank = match &fields[..] {
             [Field::Text(text)] => text.is_empty(),
             [Field::Null] => true,

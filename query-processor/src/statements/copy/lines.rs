@@ -22,7 +22,8 @@ pub struct LineReader {
     start: usize,
     line_number: u64,
     finished: bool,
-    /// The last byte of the first line. All lines must end alike, but LF and CRLF may be mixed.
+    /// The byte that ended the first line. All lines must end in the same byte, so LF and CRLF may
+    /// be mixed.
     terminator: Option<u8>,
 }
 
@@ -118,8 +119,8 @@ impl LineReader {
                     _ => 1,
                 };
                 let (next, terminator) = (position + length, rest[position + length - 1]);
-                // Clients may append their own kind of line end to the data, alone or after the end
-                // marker.
+                // The final line end, and one after the end marker `\.`, may differ from those in
+                // the data, because clients append their own.
                 let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
                 if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
                     return Err(stray_line_end(terminator, self.options.format));
@@ -166,7 +167,7 @@ fn marked(options: &CopyOptions, raw: &[u8]) -> Option<Field> {
     }
 }
 
-/// One line of the text format: delimiters, backslash escapes, `\N`.
+/// Splits one line of COPY's text format into fields, and decodes backslash escapes and `\N`.
 fn text_fields(line: &[u8], options: &CopyOptions, width: usize) -> SqlResult<Vec<Field>> {
     let mut fields = Vec::with_capacity(width);
     let mut position = 0;
@@ -288,8 +289,8 @@ fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult
     }
 }
 
-/// Writes one row; `None` is NULL. The header has no `names`, because FORCE_QUOTE does not apply to
-/// it.
+/// Writes one row; a `None` field is NULL. For the header row pass no `names`, because FORCE_QUOTE
+/// does not apply to it.
 pub fn write_row(
     out: &mut Vec<u8>,
     row: &[Option<String>],
@@ -394,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn text_reader_handles_escapes_and_split_input() {
+    fn copy_text_reader_handles_escapes_and_split_input() {
         let rows =
             read("text", b"1\ta\\tb\\\\\n\\N\t\\x41\\101\r\nx\ty\n\\.\nrest").expect("valid");
         assert_eq!(rows[0], [text("1"), text("a\tb\\")]);
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_reader_keeps_quoted_newlines_and_separates_empty_from_null() {
+    fn copy_csv_reader_keeps_quoted_newlines_and_separates_empty_from_null() {
         let rows = read("csv", b"1,\"a\n\"\"b\"\"\",\n\"\",x,y\n").expect("valid");
         assert_eq!(rows[0], [text("1"), text("a\n\"b\""), Field::Null]);
         assert_eq!(rows[1], [text(""), text("x"), text("y")]);
@@ -412,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn text_and_csv_rows_round_trip() {
+    fn copy_text_and_csv_rows_round_trip() {
         for format in ["text", "csv"] {
             let item = syntax::ast::OptionItem {
                 namespace: None,

@@ -55,9 +55,9 @@ pub struct CopyOptions {
     pub default: Option<String>,
     /// Rows with invalid data are skipped instead of failing the statement.
     pub ignore_errors: bool,
-    /// Each skipped row is reported.
+    /// Whether each row that `ON_ERROR ignore` skips is reported.
     pub verbose: bool,
-    /// `None` is the client encoding.
+    /// The ENCODING option. `None` means the client encoding.
     pub charset: Option<Charset>,
 }
 

@@ -1,8 +1,8 @@
-//! The keys and ranges that a READ COMMITTED transaction has claimed, in order, each with its
-//! timestamp.
+//! The keys and ranges that a READ COMMITTED transaction has written or locked, in that order, each
+//! with the timestamp from which COMMIT must validate it.
 //!
 //! A large transaction spills its older records to a temporary file. Lookups do not search that
-//! file, so a spilled key that is claimed again gets a second record.
+//! file, so a spilled key that is written or locked again gets a second record.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
-/// Beyond either limit, the older half is spilled. The newer half stays, so that a write finds the
-/// record of its lock.
+/// When the records in memory exceed either limit, the older half is spilled to disk. The newer
+/// half stays, so that the write of a row still finds the record that was made when the row was
+/// locked.
 const MEMORY_RECORDS: Threshold = Threshold::new(200_000, 16..=64);
 const MEMORY_KEY_BYTES: usize = 8 << 20;
 
@@ -60,7 +61,8 @@ struct Part {
 #[derive(Default)]
 pub struct Records {
     memory: Vec<Record>,
-    /// The position of each key's newest record in memory, which is also its strongest.
+    /// For each key, the position of its newest record in memory. That record also has the key's
+    /// strongest conflict class.
     keys: HashMap<Bytes, usize>,
     key_bytes: usize,
     parts: Vec<Part>,
@@ -82,7 +84,8 @@ impl Records {
         &self.memory
     }
 
-    /// The strongest claim on `key` that is in memory.
+    /// Among the records in memory, the strongest conflict class with which `key` was written or
+    /// locked, and the timestamp from which it must be validated.
     pub fn strongest(&self, key: &Bytes) -> Option<(ConflictClass, Timestamp)> {
         let record = &self.memory[self.keys.get(key)? - self.spilled()];
         let Subject::Key(_, class) = &record.subject else { return None };
@@ -123,7 +126,8 @@ impl Records {
         }
     }
 
-    /// Spills the oldest `count` records in memory. A failure loses nothing.
+    /// Moves the oldest `count` in-memory records to the temporary file. If that fails, they stay
+    /// in memory.
     fn spill(&mut self, directory: &Path, count: usize) -> SqlResult<()> {
         let (first, records) = (self.spilled(), &self.memory[..count]);
         let Some(oldest) = records.iter().map(|record| record.since).min() else { return Ok(()) };
@@ -150,7 +154,8 @@ impl Records {
         spilled.sum::<usize>() + self.memory.iter().filter(|record| record.since < tau).count()
     }
 
-    /// Reads, one at a time, the spilled parts that may have a timestamp below `tau`.
+    /// Reads back, one at a time, the batches of records that were spilled to disk and may hold a
+    /// timestamp below `tau`.
     pub fn spilled_before(&self, tau: Timestamp) -> impl Iterator<Item = SqlResult<Vec<Record>>> {
         let parts = self.parts.iter().filter(move |part| part.oldest < tau);
         parts.map(|part| self.read(part))
@@ -175,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn read_timestamp_records_survive_spills_and_rollbacks() {
+    fn read_committed_key_timestamps_survive_spills_and_rollbacks() {
         let (directory, mut random) = (std::env::temp_dir(), StdRng::seed_from_u64(1));
         let (mut records, mut expected) = (Records::default(), Vec::<(Bytes, Timestamp)>::new());
         for step in 0..1_000 {

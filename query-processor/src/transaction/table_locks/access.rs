@@ -16,7 +16,7 @@ use types::Oid;
 use crate::services::commit::read_id;
 use crate::transaction::table_locks::lease::Lease;
 
-/// A lock that excludes writers.
+/// A lock on a table, taken by DDL or LOCK TABLE, in a mode that excludes writers.
 #[derive(Clone, Copy, Debug)]
 pub struct TableLock {
     relation: Oid,
@@ -26,8 +26,8 @@ pub struct TableLock {
 }
 
 impl TableLock {
-    /// `None` if the mode allows writers, or if no other transaction can write rows of the
-    /// relation.
+    /// Returns the lock on `relation`, or `None` if `mode` allows writers or no other transaction
+    /// can write the relation's rows.
     pub fn new(relation: &Relation, mode: LockMode) -> Option<TableLock> {
         let is_shared = !relation.is_temporary() && relation.sequence.is_none();
         let lock = TableLock { relation: relation.oid, rows: relation.table_id, mode };
@@ -46,7 +46,7 @@ pub struct TableAccess(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Tables in storage that were read.
+    /// The stored tables that the transaction has read.
     read: BTreeSet<TableId>,
     /// Views and partitioned tables that statements used.
     named: BTreeSet<Oid>,
@@ -54,8 +54,9 @@ struct State {
     created: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
-    /// The leased lock ids, each with whether the snapshot has moved past the barrier commit for
-    /// that id.
+    /// The table lock ids that the transaction's DDL lease covers. The value says whether the
+    /// snapshot has moved past the id's barrier commit, which aborts writers that have not seen the
+    /// lease.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -66,7 +67,8 @@ impl TableAccess {
         }
     }
 
-    /// Records the relations of a plan that have no keys of their own.
+    /// Records the views and partitioned tables that a plan uses. They store no rows, so reads of
+    /// storage do not record them.
     pub fn note_plan(&self, plan: &planner::plan::Statement) {
         for relation in plan.relations.iter().map(|used| &used.relation) {
             if relation.view.is_some() || relation.is_partitioned() {
@@ -96,7 +98,7 @@ impl TableAccess {
         self.0.lock().locks.len()
     }
 
-    /// Forgets later locks. The lease ends with the last lock.
+    /// Forgets the table locks taken after `mark`. If no lock remains, the DDL lease is released.
     pub fn roll_back_to(&self, mark: usize) {
         let undone = self.mark() > mark;
         self.0.lock().locks.truncate(mark);
@@ -105,7 +107,7 @@ impl TableAccess {
         }
     }
 
-    /// Ends the lease.
+    /// Ends the transaction's DDL lease, if it has one.
     pub fn release(&self) {
         let mut state = self.0.lock();
         state.lease = None;
@@ -125,7 +127,8 @@ impl TableAccess {
         self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
     }
 
-    /// The ids of `locks` that the lease does not cover yet.
+    /// The table lock ids of `locks` that the transaction's DDL lease does not cover yet. Relations
+    /// that the transaction has created need no lease.
     pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
         let state = self.0.lock();
         let existing = locks.iter().filter(|lock| !state.created.contains(&lock.relation));
@@ -155,8 +158,8 @@ impl TableAccess {
         request.schema.sort_by_key(|used| used.table());
         let stored = state.read.iter().filter_map(|table| catalog.relation_of_table(*table));
         let relations = stored.map(|relation| relation.oid).chain(state.named.iter().copied());
-        // A relation whose write id is already in the request needs no read id, because DDL that
-        // claims the read id also claims the write id.
+        // Report the relations that were only read. Skip those that the request already lists as
+        // written: DDL that conflicts with a relation's readers also conflicts with its writers.
         let is_unlisted =
             |oid: &Oid| request.schema.binary_search_by_key(oid, |used| used.table().0).is_err();
         let reads = relations.filter(is_unlisted).map(|oid| SchemaUse::Rows(read_id(oid)));
@@ -166,10 +169,11 @@ impl TableAccess {
 }
 
 impl State {
-    /// Adds a claim to `schema` for each locked id. A transaction that has read no rows can be
-    /// ordered after concurrent writers, so it claims only the definition. One that has read rows
-    /// may have missed those writers' rows, so its claim conflicts with them. If the snapshot has
-    /// not moved past the lease's barrier, only reads of the locked relation itself count.
+    /// Adds to `schema` the conflict check that COMMIT makes for each table lock id. A transaction
+    /// that has read no rows can be ordered after concurrent writers, so it claims only the table's
+    /// definition. A transaction that has read rows may have missed those writers' rows, so its
+    /// claim also conflicts with the writers. If the snapshot has not moved past the barrier commit
+    /// of the DDL lease, only reads of the locked relation itself count as having read rows.
     fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
         let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
         for lock in &self.locks {

@@ -1,9 +1,8 @@
-//! Table lock leases: one system row per database lists each holder with its lock ids and its
-//! expiry.
+//! DDL leases on tables. One system row per database lists each holder with its table lock ids and
+//! its expiry.
 //!
-//! A lease is renewed only while its transaction makes progress. That one rule frees the tables of
-//! a dead node, of a client that is idle in its transaction, and of transactions that wait for each
-//! other.
+//! A lease is renewed only while its transaction makes progress. So a lease expires if its node is
+//! dead, if its client is idle in the transaction, or if transactions wait for each other's leases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ const RENEWAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredLease {
     holder: Uuid,
-    /// Microseconds since 2000-01-01 UTC.
+    /// When the lease expires, in microseconds since 2000-01-01 UTC.
     until: i64,
     ids: BTreeSet<TableId>,
 }
@@ -51,7 +50,8 @@ impl Leases {
         Ok(row.map(|row| Leases::decode(&row, services.now())).unwrap_or_default())
     }
 
-    /// Leaves out the leases that have expired at `now`, and those with an implausible expiry.
+    /// Decodes the row that stores the DDL leases. Leaves out the leases that have expired at
+    /// `now`, and those whose expiry is implausibly far in the future.
     fn decode(row: &[u8], now: i64) -> Leases {
         // Correctness does not depend on leases, so an unreadable row counts as empty instead of
         // blocking commits.
@@ -66,7 +66,8 @@ impl Leases {
         leases
     }
 
-    /// `None` if there are no leases: the row is then deleted.
+    /// Encodes the leases as the value of their system row. Returns `None` if there are no leases;
+    /// the row is then deleted.
     fn encode(&self) -> Option<Bytes> {
         let stored = self.0.iter().map(|(holder, lease)| StoredLease {
             holder,
@@ -99,7 +100,8 @@ fn lease_end(services: &Services) -> i64 {
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Commits `change` if it returns true.
+/// Applies `change` to the DDL leases of `database`, and commits the result if `change` returns
+/// `true`.
 async fn update(
     services: &Services,
     database: Oid,
@@ -166,7 +168,8 @@ impl Lease {
         self.holder
     }
 
-    /// The transaction waits for another lease: the next renewal is skipped.
+    /// Records that the transaction is waiting for another transaction's DDL lease. The next
+    /// renewal of this lease is then skipped.
     pub fn note_wait(&self) {
         self.waited.store(true, Ordering::Relaxed);
     }
@@ -187,7 +190,7 @@ mod tests {
     const TWO: Uuid = Uuid::from_u128(2);
 
     #[test]
-    fn table_lease_grant_takes_all_ids_or_none() {
+    fn ddl_lease_is_granted_on_all_tables_or_none() {
         let mut leases = Leases::default();
         assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
         assert!(!leases.grant(TWO, &[TableId(1), TableId(2)].into(), 0));
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn table_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
+    fn ddl_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
         for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
             let mut leases = Leases::default();
             assert!(leases.grant(ONE, &[TableId(1)].into(), LEASE_MICROSECONDS));

@@ -1,9 +1,9 @@
-//! Key ranges in which the transaction has deleted every row. Scans skip them, so consuming a queue
-//! does not rescan the deleted rows.
+//! Key ranges in which the transaction has deleted every row. Scans skip them, so a transaction
+//! that consumes a queue table does not rescan the deleted rows.
 //!
-//! A scan that begins with many deletions checks, without its filter, that storage has no other row
-//! among them. The range then stays valid until a row is written into it, a deletion is rolled
-//! back, or a later snapshot has different rows.
+//! When a scan begins with many deleted rows, it reads their range from storage without its filter.
+//! If there is no other row, the range is recorded as empty. The record stays valid until a row is
+//! written into the range, a deletion is rolled back, or a later snapshot has different rows.
 
 use std::ops::Range;
 
@@ -15,11 +15,12 @@ use protocol::threshold::Threshold;
 use super::{Step, WriteSet};
 use crate::services::overlay::{Overlay, underlying};
 
-/// Fewer deletions than this are not recorded as a range.
+/// A scan must begin with at least this many deleted rows for their range to be recorded as empty.
 const LEAST_DELETIONS: Threshold = Threshold::new(16, 1..=4);
 const RANGES_MAX: usize = 8;
 
-/// A key range that is empty for a read at `tau` that sees at least the steps before `below`.
+/// A key range that holds no rows for a read at `tau`, provided that the read sees the
+/// transaction's writes of all steps before `below`.
 struct Emptied {
     range: Range<Bytes>,
     direction: Direction,
@@ -29,9 +30,9 @@ struct Emptied {
 
 #[derive(Default)]
 pub struct EmptiedRanges {
-    /// Oldest first.
+    /// The ranges that are known to be empty, oldest first.
     ranges: Vec<Emptied>,
-    /// An exclusive upper bound on the steps of all versions.
+    /// All writes so far belong to steps below this one.
     written_below: Step,
 }
 
@@ -46,7 +47,8 @@ impl EmptiedRanges {
         }
     }
 
-    /// Discards the ranges that depend on versions of step `step` or later.
+    /// Forgets the ranges that are known to be empty only for reads that see the writes of `step`
+    /// or later.
     pub fn forget_since(&mut self, step: Step) {
         self.ranges.retain(|known| known.below <= step);
     }
@@ -81,9 +83,9 @@ fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
 }
 
 impl WriteSet {
-    /// Moves the start of a scan past deleted rows, which may leave its range empty. The scan sees
-    /// the steps before `below`. `is_same` returns whether storage has the same rows at a given
-    /// timestamp as at the scan's.
+    /// Moves the start of a scan past rows that this transaction has deleted, which may leave the
+    /// scan's range empty. The scan sees the writes of the steps before `below`. `is_same` returns
+    /// whether storage has the same rows at a given timestamp as at the scan's timestamp.
     pub fn skip_deleted(
         &mut self,
         request: &mut ScanRequest,
@@ -96,8 +98,8 @@ impl WriteSet {
         {
             skip(request, &known.range);
         }
-        // Record no new range if some writes are invisible to this scan: one of them could be a
-        // live row for a later scan.
+        // If some of the transaction's writes are invisible to this scan, do not record a new empty
+        // range: one of those writes could be a row that a later scan must return.
         if below < self.emptied.written_below {
             return Ok(());
         }
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_scan_skips_deleted_ranges() {
+    fn scan_skips_key_ranges_that_its_transaction_has_deleted() {
         for direction in [Direction::Ascending, Direction::Descending] {
             let nth = |n| key(if direction == Direction::Ascending { n } else { ROWS - 1 - n });
             let mut set = WriteSet::default();

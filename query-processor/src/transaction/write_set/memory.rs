@@ -1,9 +1,9 @@
-//! The in-memory versions of a write set, shared with open scans, which read them in growing
-//! chunks.
+//! The in-memory versions of a write set. Open scans share them, and read them in chunks of growing
+//! size.
 //!
-//! A scan sees the versions that existed when it was opened. Writes of later steps are invisible to
-//! it anyway. Before any other change, such as a rollback or a spill, each affected scan gets a
-//! copy of its unread range.
+//! A scan must see the versions that existed when it was opened. Writes of later steps need no
+//! special handling, because the scan ignores them. Before any other change, such as a rollback or
+//! a spill, each affected scan gets a copy of its unread range.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +30,8 @@ struct Unread {
 }
 
 impl Unread {
-    /// Takes the next `count` changes; fewer only at the end.
+    /// Takes the next `count` unread changes of the scan. Returns fewer only at the end of its
+    /// range.
     fn take(&mut self, keys: &Keys, count: usize) -> Vec<Change> {
         let change = |(key, versions): (&Bytes, &Versions)| {
             Some((key.clone(), visible(versions, self.before)?.write.value.clone()))
@@ -53,11 +54,12 @@ impl Unread {
 #[derive(Default)]
 struct Shared {
     keys: Keys,
-    /// Keyed by scan number. An unfinished scan is either here or in `copies`.
+    /// The range that each open scan has yet to read, by scan number. An unfinished scan is either
+    /// here or in `copies`.
     unread: BTreeMap<u64, Unread>,
     copies: BTreeMap<u64, Vec<Change>>,
     opened: u64,
-    /// No scan in `unread` sees this step or a later one.
+    /// The scans in `unread` see only the steps below this one.
     seen_below: Step,
 }
 
@@ -69,8 +71,9 @@ impl Memory {
         MutexGuard::map(self.0.lock(), |shared| &mut shared.keys)
     }
 
-    /// Locks the map for a change to versions of step `since` or later, under `key` or under any
-    /// key. Affected scans get their copies first.
+    /// Locks the map in order to change versions of step `since` or later: those of `key`, or of
+    /// any key if `key` is `None`. Each open scan that would see the change first gets a copy of
+    /// its unread range.
     pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
         let mut shared = self.0.lock();
         if since < shared.seen_below {
@@ -88,7 +91,7 @@ impl Memory {
         MutexGuard::map(shared, |shared| &mut shared.keys)
     }
 
-    /// The last write before step `before` of each key in a range.
+    /// Opens a scan that yields, for each key in `range`, its last write before step `before`.
     pub fn scan(&self, range: Range<Bytes>, direction: Direction, before: Step) -> Scan {
         let (mut shared, size) = (self.0.lock(), FIRST_CHUNK.get());
         let mut unread = Unread { range, direction, before };
@@ -152,7 +155,7 @@ mod tests {
     use crate::transaction::write_set::Version;
 
     #[test]
-    fn open_scan_is_not_copied_for_writes_of_later_steps() {
+    fn later_writes_do_not_force_an_open_write_set_scan_to_copy_its_range() {
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         let memory = Memory::default();
         let write = |number: u32, step: Step| {

@@ -41,12 +41,13 @@ pub type Step = u64;
 #[derive(Clone, Debug)]
 pub struct Version {
     pub step: Step,
-    /// The number of suspended statements at the time.
+    /// The nesting depth of the statement that wrote this version: the number of calling statements
+    /// that were suspended while it ran.
     pub depth: u32,
     pub write: BufferedWrite,
 }
 
-/// Oldest first; never empty.
+/// The buffered versions of one key, oldest first. Never empty.
 type Versions = SmallVec<[Version; 1]>;
 
 pub fn is_system_key(key: &[u8]) -> bool {
@@ -86,7 +87,8 @@ impl Sizes {
 
     fn remove(&mut self, key: &[u8], version: &Version) {
         let (size, value) = (self.of(key), version.write.value.as_ref());
-        // A value may have been changed in place.
+        // Use a saturating subtraction, because the value may have been changed in place since its
+        // size was counted.
         size.bytes = size.bytes.saturating_sub(key.len() + value.map_or(0, Bytes::len));
         size.versions -= 1;
     }
@@ -94,7 +96,7 @@ impl Sizes {
 
 #[derive(Default)]
 pub struct WriteSet {
-    /// Newer than everything in `spilled`.
+    /// The versions that have not been spilled. They are newer than everything in `spilled`.
     memory: Memory,
     /// The keys of the versions in memory, in the order of their steps.
     log: Vec<(Step, Bytes)>,
@@ -161,11 +163,12 @@ impl WriteSet {
             return Ok(None);
         }
         let found = self.spilled.find(key, |version| version.step < before)?;
-        // The value must not keep its block in memory.
+        // Copy the value, so that it does not keep the spill file's whole block in memory.
         Ok(found.map(|version| version.write.value.as_deref().map(Bytes::copy_from_slice)))
     }
 
-    /// Whether `key` was written in step `since` or later, at a depth for which `is_wanted` holds.
+    /// Whether `key` was written in step `since` or later, by a statement whose nesting depth
+    /// satisfies `is_wanted`.
     pub fn was_written(
         &self,
         key: &[u8],
@@ -182,8 +185,9 @@ impl WriteSet {
         Ok(step.is_some_and(|step| step >= since))
     }
 
-    /// The last write before step `before` of each key in a range, unaffected by later changes;
-    /// `None` if there is certainly none.
+    /// Yields, for each key in the range, its last write before step `before`. Later changes of the
+    /// write set do not affect the iterator. Returns `None` if the range certainly has no such
+    /// write.
     pub fn changes(
         &self,
         (start, end): (&Bytes, &Bytes),
@@ -249,8 +253,9 @@ impl WriteSet {
         keys.iter().filter_map(|key| self.remove(key)?.value).collect()
     }
 
-    /// Removes and returns, in key order, the values written in the newest step `step` whose keys
-    /// satisfy `is_wanted` and have no other version. After a failure the step must be rolled back.
+    /// Removes and returns, in key order, the values that were written in `step`, which must be the
+    /// newest step. Takes only the keys that satisfy `is_wanted` and have no other version. If this
+    /// fails, the caller must roll the step back.
     pub fn take_new(
         &mut self,
         step: Step,
@@ -279,7 +284,7 @@ impl WriteSet {
         failure.map_or(Ok(taken), Err)
     }
 
-    /// The combined write of each system key.
+    /// For each system table key that was written, its versions merged into one write.
     pub fn system_writes(&self) -> Vec<(Bytes, BufferedWrite)> {
         let memory = self.memory.read();
         let system = memory.iter().take_while(|(key, _)| is_system_key(key));
@@ -313,8 +318,8 @@ impl WriteSet {
         std::mem::take(&mut self.spilled).claims()
     }
 
-    /// Removes all writes, and returns the combined write of each key, in key order. Nothing may be
-    /// spilled.
+    /// Removes all writes, and returns each key with its versions merged into one write, in key
+    /// order. Panics if any writes are spilled.
     pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));

@@ -18,7 +18,8 @@ use crate::errors;
 use crate::services::claim::{self, Claim};
 
 const BLOCK_BYTES: Threshold = Threshold::new(8 << 10, 16..=512);
-/// Keys for each word of the Bloom filter: about one false positive in a hundred.
+/// The number of keys per word of the Bloom filter. This gives about one false positive in a
+/// hundred lookups.
 const KEYS_PER_WORD: usize = 5;
 
 /// A key and its encoded versions.

@@ -1,7 +1,8 @@
-//! The sorted runs of one write set, and their merge.
+//! The sorted files (runs) to which one write set has spilled, and their merge.
 //!
-//! A version is stored as its step (8 bytes), its depth (4) and a claim without a key. Runs never
-//! change: a rollback only hides their later steps.
+//! A version of a key is stored as its step (8 bytes), its statement's nesting depth (4 bytes) and
+//! a `Claim` without a key. A run is never modified: a rollback only hides the versions of the
+//! undone steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::write_set::run::{Entry, IndexedRun};
 use crate::transaction::write_set::{Step, Version};
 
-/// This many runs of one level are merged into one run of the next level.
+/// When this many spilled runs (sorted files) have the same level, they are merged into one run of
+/// the next level.
 const FAN_IN: Threshold = Threshold::new(8, 2..=4);
 /// The size of a stored version without its value.
 const HEADER_BYTES: usize = 22;
@@ -31,25 +33,27 @@ const HEADER_BYTES: usize = 22;
 struct SpilledRun {
     run: Arc<IndexedRun>,
     level: u32,
-    /// Versions of this step or later were rolled back.
+    /// This run's versions from this step or a later one were rolled back, and must be ignored.
     valid_below: Step,
     /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,
 }
 
 impl SpilledRun {
-    /// Whether the run's versions of `key` have not been discarded.
+    /// Whether this spilled run's versions of `key` are still valid, that is, `key` is not under a
+    /// discarded prefix.
     fn is_live(&self, key: &[u8]) -> bool {
         !self.discarded.iter().any(|prefix| key.starts_with(prefix))
     }
 }
 
-/// The encoded versions of a key in each run that has it, newest first, with that run's
-/// `valid_below`.
+/// The encoded versions of one key in each spilled run (sorted file) that has the key, newest run
+/// first. Each comes with the run's `valid_below`, the step from which its versions were rolled
+/// back.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
-/// Encodes a version. A delta is stored as a write of the whole row. The delta class without a
-/// value is a FOR SHARE lock, and is kept.
+/// Encodes a version for a spill file. A delta is stored as an ordinary update of the whole row. A
+/// version of class `Delta` without a value is a FOR SHARE lock, and keeps its class.
 fn encode(version: &Version, bytes: &mut Vec<u8>) {
     let class = match version.write.class {
         Some(ConflictClass::Delta) if version.write.value.is_some() => {
@@ -92,7 +96,7 @@ fn user_keys() -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
 }
 
-/// The runs of a write set, oldest first.
+/// The sorted files (runs) to which a write set has spilled, oldest first.
 #[derive(Default)]
 pub struct Spilled(Vec<SpilledRun>);
 
@@ -101,7 +105,8 @@ impl Spilled {
         self.0.is_empty()
     }
 
-    /// Adds a run of ascending keys with their versions, oldest first.
+    /// Writes `entries` to a new sorted file (run). The keys must be ascending, and each key's
+    /// versions oldest first.
     pub fn add<'a>(
         &mut self,
         directory: &Path,
@@ -124,7 +129,8 @@ impl Spilled {
         }
     }
 
-    /// Merges runs so that their number stays logarithmic. A failure loses no writes.
+    /// Merges spilled runs (sorted files) so that their number stays logarithmic in the number of
+    /// writes. A failure loses no writes.
     pub fn compact(&mut self, directory: &Path) -> SqlResult<()> {
         while let Some(first) = self.0.len().checked_sub(FAN_IN.get())
             && let level = self.0[first].level
@@ -176,7 +182,7 @@ impl Spilled {
         Ok(None)
     }
 
-    /// The last write before step `before` of each key in a range.
+    /// Yields, for each spilled key in `range`, its last write before step `before`.
     pub fn changes(
         &self,
         range: (Bytes, Bytes),
@@ -191,7 +197,8 @@ impl Spilled {
             .filter_map(move |entry| entry.and_then(visible).transpose())
     }
 
-    /// The last value of each key with the strongest class of its versions, in key order.
+    /// Yields one claim for each spilled key, in key order: the key's last value, with the
+    /// strongest conflict class among its versions.
     pub fn claims(&self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
         let fold = |(key, parts): (Bytes, Parts)| {
             let mut last: Option<BufferedWrite> = None;
@@ -209,7 +216,7 @@ impl Spilled {
     }
 }
 
-/// A range of one run that is being merged.
+/// A cursor over a key range of one spilled run, as an input of the merge of several runs.
 struct EntryCursor {
     entries: Box<dyn Iterator<Item = SqlResult<Entry>> + Send>,
     spill: SpilledRun,
@@ -225,7 +232,7 @@ impl Cursor for EntryCursor {
                 return Ok(true);
             }
         }
-        // Release the last block, which the key and the versions share.
+        // Drop the key and the versions, because they keep the last block that was read in memory.
         (self.key, self.versions) = Default::default();
         Ok(false)
     }
@@ -256,7 +263,8 @@ impl KeyMerge {
         let mut parts = Parts::new();
         while let Some(cursor) = self.merge.advance(compare)? {
             parts.push((std::mem::take(&mut cursor.versions), cursor.spill.valid_below));
-            // A run has each key once, so only another cursor can have more versions of it.
+            // Each spilled run has a key at most once. So the key has more versions only if another
+            // run's cursor is at the same key.
             if !self.merge.has_tie(compare) {
                 break;
             }

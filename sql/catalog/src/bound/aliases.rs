@@ -1,9 +1,9 @@
-//! Chooses names for FROM items and their columns, so that a lowered or printed tree still means
-//! the same after tables and columns were renamed or added.
+//! Chooses names for FROM items and their columns, so that the SQL generated from a bound tree
+//! keeps its meaning after tables and columns were renamed or added.
 //!
-//! A range name is unique among those of its query and the enclosing ones. A USING column keeps its
-//! name, which is forced on both sides of the join; other columns get a numeric suffix to stay out
-//! of its way.
+//! The name of a FROM item is unique within its query and the enclosing queries. A USING column
+//! keeps its name, and both sides of the join must use that name for it. Other columns with the
+//! same name get a numeric suffix.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,11 +20,12 @@ type Columns = Vec<(AttributeNumber, String)>;
 pub(super) struct Aliases<'a> {
     tree: &'a Tree,
     catalog: &'a Catalog,
-    /// True if the names go into a lowered tree that the binder will read. False if they are only
+    /// True if the names go into a syntax tree that the binder will read. False if they are only
     /// displayed; they then follow PostgreSQL's output.
     is_executable: bool,
-    /// Whether a USING column that is a cast or a COALESCE is qualified through `USING (…) AS
-    /// alias`. Other columns with the same name then need not be renamed.
+    /// Whether a join gets a `USING (…) AS alias` clause if one of its USING columns is a cast or a
+    /// COALESCE. That column can then be qualified with the alias, so other columns with the same
+    /// name need not be renamed.
     aliases_using: bool,
     using_aliases: HashMap<usize, String>,
     ranges: HashMap<usize, String>,
@@ -57,7 +58,8 @@ fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
 }
 
 impl<'a> Aliases<'a> {
-    /// Pass `naming` to choose names for a lowered tree, or `None` to choose names for display.
+    /// Creates the aliases of `tree`. Pass `naming` if the names are for a syntax tree that the
+    /// binder will read, or `None` if they are for display.
     pub fn new(tree: &'a Tree, catalog: &'a Catalog, naming: Option<Naming>) -> Aliases<'a> {
         Aliases {
             tree,
@@ -77,7 +79,7 @@ impl<'a> Aliases<'a> {
         self.visible_ranges.push(range_name.to_owned());
     }
 
-    /// `None` for a join without an alias.
+    /// The name chosen for the FROM item `range`. `None` for a join without an alias.
     pub fn range(&self, range: usize) -> Option<String> {
         self.ranges.get(&range).cloned()
     }
@@ -104,7 +106,7 @@ impl<'a> Aliases<'a> {
         self.lists.get(&range).cloned().unwrap_or_default()
     }
 
-    /// Names everything in the FROM clause of a query.
+    /// Chooses the names of the FROM items and columns of a query.
     pub fn enter(&mut self, select: Option<&Select>) -> Option<Scope> {
         let scope =
             Scope { visible_ranges: self.visible_ranges.len(), bare_names: self.bare_names.len() };
@@ -140,8 +142,9 @@ impl<'a> Aliases<'a> {
             self.reserve(&name);
             self.ranges.insert(item.range, name);
         }
-        // For display, avoid only this query's own unqualified names, as PostgreSQL does. For the
-        // binder, also avoid the names of the enclosing queries.
+        // Choose the unqualified column names that new names must not collide with. For display
+        // these are only this query's own, as in PostgreSQL. For the binder they include those of
+        // the enclosing queries.
         let first_bare = if self.is_executable { 0 } else { scope.bare_names };
         for item in &select.from {
             self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;

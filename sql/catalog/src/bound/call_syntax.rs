@@ -1,11 +1,12 @@
-//! Which nodes are written as calls, and which calls in SQL's own syntax.
+//! Decides which nodes of a bound tree are written like function calls, and which calls use special
+//! SQL syntax such as `EXTRACT(f FROM x)`.
 
 use super::tree::{Call, Callee, Node, Value};
 
 /// A call of a built-in function that was written in SQL's own syntax, such as `EXTRACT(f FROM x)`.
 pub(super) struct SqlSyntaxCall<'a> {
     pub name: &'a str,
-    /// Without their implicit casts, which this syntax hides.
+    /// The call's arguments without their implicit casts, which this syntax does not show.
     pub arguments: Vec<&'a Node>,
     /// The syntax, in which `@0`, `@1` … stand for the arguments.
     pub template: String,

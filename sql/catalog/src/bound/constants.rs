@@ -10,8 +10,8 @@ use super::tree::{Tree, Value};
 use crate::Catalog;
 use crate::user_values::{composite_fields, enum_labels, range_element};
 
-/// The current fields of a composite type, each with its type and its stored value unless it was
-/// added later.
+/// The current fields of the composite type `ty`, each with its type and its value from `values`.
+/// The value is `None` for a field that was added after the constant was stored.
 pub(super) fn current_fields<'v, T>(
     tree: &Tree,
     catalog: &Catalog,

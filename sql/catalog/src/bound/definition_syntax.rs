@@ -1,8 +1,9 @@
-//! The binder's input for a stored definition.
+//! Produces the syntax tree that the binder needs for a stored definition, such as a view's query.
 //!
-//! A bound definition is lowered from its tree. SQL is parsed only for an unbound definition, and
-//! for a tree that no longer fits the catalog: DDL does not update the temporary views of other
-//! sessions, and binding their SQL reports the missing object by its name.
+//! Normally the stored bound tree is converted back to a syntax tree. The stored SQL is parsed only
+//! if there is no bound tree, or if the tree no longer fits the catalog. The latter happens because
+//! DDL does not update the temporary views of other sessions; binding their SQL then reports the
+//! missing object by its name.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use super::{Owner, Tree, sql};
 use crate::Catalog;
 use crate::user_values::composite_fields;
 
-/// A stored expression. Whole-row references and `tableoid` refer to the owner.
+/// The syntax of a stored expression, for the binder. Whole-row references and `tableoid` in it
+/// refer to the table `owner`.
 pub fn expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<Expr> {
     let lower = |tree: &Tree| Lowering::new(tree, catalog, owner, Naming::Pinned).expression();
     lowered_or_parsed(catalog, text, lower, syntax::parse_expression)

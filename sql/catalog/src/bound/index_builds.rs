@@ -8,15 +8,15 @@ use types::Oid;
 pub(super) const ICU_VERSION: &str = "2.4";
 
 /// What is known about how an index was built. Stored only for an index that depends on Unicode
-/// data or has a `suspicion`.
+/// data, or whose entries may not match its definition (`suspicion`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexBuild {
     pub index: Oid,
     /// The [`unicode_version`] of the binary that built the index; `None` if the entries do not
     /// depend on Unicode data.
     pub unicode_version: Option<String>,
-    /// The reason, if any, why entries that were written while the index's expressions were still
-    /// stored as SQL text may not match its definition.
+    /// If set, the reason why the index's entries may not match its definition. This concerns
+    /// entries that were written while the index's expressions were still stored as SQL text.
     pub suspicion: Option<String>,
 }
 

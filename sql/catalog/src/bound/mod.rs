@@ -115,13 +115,14 @@ pub fn renumber(
 }
 
 impl Tree {
-    /// `None` if the text is unbound.
+    /// Decodes the tree in a stored definition. Returns `None` if the text is plain SQL without a
+    /// valid tree.
     pub fn decode(text: &str) -> Option<Tree> {
         let (tree, _, "") = split(text)? else { return None };
         postcard::from_bytes(&URL_SAFE_NO_PAD.decode(tree).ok()?).ok()
     }
 
-    /// The string that a descriptor holds.
+    /// Encodes the tree and its SQL as the string that a descriptor stores.
     pub fn encode(
         mut self,
         catalog: &Catalog,
@@ -137,7 +138,7 @@ impl Tree {
         Ok(format!("{PREFIX}{}:{tree}*/{sql}", sql.len()))
     }
 
-    /// The unbound text that cluster version 1 stores.
+    /// The definition as plain SQL without a bound tree, which is how cluster version 1 stores it.
     pub fn to_portable_sql(&self, catalog: &Catalog, owner: Owner<'_>) -> SqlResult<String> {
         self.to_sql(catalog, owner, Naming::Portable)
     }
@@ -181,7 +182,8 @@ impl Tree {
         self.references.iter().filter_map(resolve).collect()
     }
 
-    /// Follows the renames of columns and attributes between two versions of the catalog.
+    /// Updates the column and attribute names in the tree that were renamed between the catalogs
+    /// `before` and `after`.
     pub fn rename_fields(&mut self, own_type: Oid, before: &Catalog, after: &Catalog) {
         for field in &mut self.fields {
             let composite = if field.composite == 0 { own_type } else { field.composite };

@@ -1,7 +1,7 @@
 //! The places in descriptors that hold an expression or a query.
 //!
-//! Dependencies, renames and migration all go through this list. [`stored_in`] and [`texts_mut`]
-//! use the same order.
+//! Dependency tracking, renames and format migration all use this list. [`stored_in`] and
+//! [`texts_mut`] visit the places in the same order.
 
 use types::{Oid, SqlType};
 
@@ -43,7 +43,7 @@ pub enum Usage {
     PartitionKey,
     Trigger,
     Policy,
-    /// An expression over the owner's row, of any type.
+    /// An expression of any type over a row of the table that the definition belongs to.
     Expression,
     Query,
 }
@@ -65,7 +65,8 @@ impl<'a> Owner<'a> {
     }
 }
 
-/// A definition in the catalog.
+/// One stored expression or query in the catalog, such as a column default or a view's query, and
+/// where it is stored.
 #[derive(Clone, Copy)]
 pub struct Stored<'a> {
     pub descriptor: Oid,

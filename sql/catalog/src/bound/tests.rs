@@ -1,4 +1,5 @@
-//! The envelope, the encoding of trees and the recorded Unicode version.
+//! Tests of the stored format of bound definitions, and of the Unicode version that is recorded for
+//! indexes.
 
 use types::oid;
 
@@ -19,20 +20,20 @@ fn stored(text: &str) -> String {
 }
 
 #[test]
-fn stored_definition_is_valid_sql() {
+fn stored_expression_with_embedded_tree_is_valid_sql() {
     let text = stored("*/ it's");
     assert_eq!(sql(&text), "'*/ it''s'::text");
     assert_eq!(syntax::parse_expression(&text).expect("parses").to_string(), sql(&text));
 }
 
 #[test]
-fn tree_decode_rejects_definition_followed_by_more_sql() {
+fn stored_expression_tree_is_not_decoded_if_more_sql_follows() {
     assert!(Tree::decode(&stored("a")).is_some());
     assert!(Tree::decode(&format!("{} || 'b'", stored("a"))).is_none());
 }
 
 #[test]
-fn split_list_ignores_commas_in_constants() {
+fn stored_expression_list_is_not_split_at_commas_in_constants() {
     let members = [stored(&format!(", {}", stored("a"))), stored("b")];
     assert_eq!(split_list(&members.join(", ")), members);
     assert_eq!(split_list("f(a, b), c"), ["f(a, b)", "c"]);
@@ -57,7 +58,7 @@ fn icu_version_matches_cargo_lock() {
 /// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never
 /// regenerate it.
 #[test]
-fn format_1_tree_lowers_to_its_released_sql() {
+fn view_stored_by_release_0_2_deparses_to_the_same_sql() {
     let stored = include_str!("format-1.txt").trim_end();
     let tree = Tree::decode(stored).expect("it decodes");
     let catalog = Catalog::default();
@@ -65,7 +66,8 @@ fn format_1_tree_lowers_to_its_released_sql() {
     let released = statements(&catalog, Owner::None, sql(stored)).expect("it parses");
     assert_eq!(without_locations(&lowered.expect("it lowers")), without_locations(&released));
     let encoded = tree.encode(&catalog, Owner::None, Usage::Query).expect("it lowers");
-    // The parser of release 0.2.0 reads this SQL, so its exact spelling is part of the format.
+    // Nodes of release 0.2.0 parse the SQL that is stored with the tree, so its exact spelling is
+    // part of the format.
     let expected = include_str!("format-1-deparsed.txt").trim_end();
     let (released_tree, ..) = split(stored).expect("it is bound");
     assert_eq!(encoded, format!("/*bound:1:{}:{released_tree}*/{expected}", expected.len()));
@@ -80,7 +82,7 @@ fn without_locations(syntax: &impl std::fmt::Debug) -> String {
 }
 
 #[test]
-fn bound_expression_is_read_from_its_tree() {
+fn stored_expression_is_read_from_its_tree_not_its_sql_text() {
     let text = stored("a").replace("'a'::text", "'b'::text");
     let lowered = expression(&Catalog::default(), Owner::None, &text).expect("it lowers");
     assert_eq!(lowered.to_string(), "'a'::text");

@@ -20,9 +20,9 @@ pub struct Tree {
     pub ranges: Vec<Range>,
     pub fields: Vec<Field>,
     pub references: BTreeSet<Reference>,
-    /// The result depends on Unicode or ICU tables.
+    /// Whether the expression's result depends on Unicode or ICU tables.
     pub uses_unicode: bool,
-    /// How messages show an index or partition key; empty for other trees.
+    /// If the tree is an index or partition key, its text in error messages. Otherwise empty.
     pub label: String,
 }
 
@@ -40,7 +40,7 @@ pub enum Reference {
     Column(Oid, AttributeNumber),
     /// A column or a composite type's field, as an index into [`Tree::fields`].
     Field(usize),
-    /// The owning table's row as a whole.
+    /// A reference to the whole row of the table that the definition belongs to.
     WholeRow,
     Type(Oid),
     Routine(Oid),
@@ -87,7 +87,8 @@ impl From<SqlType> for Type {
 #[serde(remote = "Self")]
 pub enum Value {
     Null,
-    /// The output form under ISO dates and UTC, which reads the same under all settings.
+    /// The value's text output with ISO dates and the time zone UTC. This form parses to the same
+    /// value under all settings.
     Text(String),
     /// An enum label, by its sort position.
     Label(f32),
@@ -107,7 +108,8 @@ pub enum Value {
 /// A function or an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Callee {
-    /// Built-in OIDs may change between releases. The argument types select the overload.
+    /// A built-in function or operator. It is stored by name, because built-in OIDs may change
+    /// between releases; the argument types select the overload.
     Builtin {
         name: String,
         schema: Oid,
@@ -119,7 +121,8 @@ pub enum Callee {
     Constructor(Oid),
 }
 
-/// The row of the owning table that an expression reads.
+/// Which row an expression reads from the table that the expression belongs to, such as OLD or NEW
+/// in a trigger condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnRow {
     Table,
@@ -273,7 +276,7 @@ pub enum Subscript {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Call {
     pub function: Callee,
-    /// In written order, each with its parameter name if one was given.
+    /// The arguments in written order, each with its parameter name if one was given.
     pub arguments: Vec<(Option<String>, Node)>,
     pub variadic: bool,
     /// Written in SQL's own syntax, such as `EXTRACT(f FROM x)`.
@@ -296,7 +299,7 @@ pub struct CallClauses {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Json {
     pub keyword: String,
-    /// Key, value, and the FORMAT clause of the value.
+    /// The arguments, each as its key (if any), its value and the value's FORMAT clause.
     pub arguments: Vec<(Option<Node>, Node, Option<String>)>,
     pub options: Vec<String>,
     pub returning: Type,
@@ -451,7 +454,7 @@ pub enum Grouping {
     Sets(Vec<Grouping>),
 }
 
-/// The names of a FROM item, as they were when it was bound.
+/// The alias and column names of a FROM item, as they were when the tree was bound.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Range {
     pub alias: Option<String>,
@@ -495,7 +498,7 @@ pub enum Source {
     },
     Cte(String),
     Subquery(Box<Query>),
-    /// Each call comes with its column definition list.
+    /// Function calls in FROM, each with its column definition list.
     Functions {
         calls: Vec<(Node, Vec<(String, Type)>)>,
         ordinality: bool,
@@ -512,7 +515,7 @@ pub struct Sample {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// Such as `LEFT JOIN`.
+    /// The join's keywords, such as `LEFT JOIN`.
     pub keywords: String,
     pub sides: [FromItem; 2],
     pub on: Option<Node>,
@@ -526,7 +529,8 @@ pub struct Join {
     pub computes_columns: bool,
 }
 
-/// Recursive types check the stack at each level, because a tree may be deep or damaged.
+/// Implements serialization for recursive types with a stack depth check at each level, because a
+/// tree may be deep or damaged.
 macro_rules! depth_checked {
     ($($type:ident),*) => {$(
         impl Serialize for $type {

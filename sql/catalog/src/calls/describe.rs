@@ -14,7 +14,7 @@ use crate::pg_catalog::routines::PLPGSQL_EXTENSION;
 use crate::privileges::kind_word;
 use crate::scope::{Scope, part_oid};
 
-/// `None` if the object does not exist.
+/// Describes an object for `pg_describe_object`. Returns `None` if the object does not exist.
 pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> Option<String> {
     let catalog = scope.catalog;
     let named = |of| objects::object_name(catalog, scope.context, of, object);

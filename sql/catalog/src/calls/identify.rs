@@ -19,7 +19,7 @@ use crate::scope::{Scope, part_oid};
 struct Identified {
     kind: String,
     schema: Option<Oid>,
-    /// Set only if the schema and the name identify the object.
+    /// The object's name. Set only if the schema and the name together identify the object.
     name: Option<String>,
     identity: String,
 }
@@ -104,7 +104,8 @@ fn identified(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> Option<I
     })
 }
 
-/// A relation, an index or a composite type, or with a positive `part` a column of a relation.
+/// Identifies a relation, an index or a composite type. If `part` is positive, identifies that
+/// column of a relation.
 fn relation(scope: &Scope<'_>, object: Oid, part: i64) -> Option<Identified> {
     let (schema, name) = objects::relation_parts(scope.catalog, object)?;
     let relation = scope.catalog.relation(object);
@@ -181,7 +182,8 @@ fn type_identity(scope: &Scope<'_>, ty: Oid) -> String {
         return user_defined_type_identity(scope, ty).unwrap_or_default();
     };
     let bare = name.trim_end_matches("[]").trim_matches('"');
-    // These three keywords are also the names of their types in `pg_type`.
+    // `numeric`, `interval` and `bit` need a special case: they are SQL keywords, but also the
+    // names of their types in `pg_type`.
     let is_keyword = matches!(bare, "numeric" | "interval" | "bit");
     let info = types::builtin::type_info(types::builtin::element_of(ty).unwrap_or(ty));
     if is_keyword || info.is_none_or(|info| info.name != bare) {

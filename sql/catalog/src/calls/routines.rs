@@ -20,7 +20,8 @@ const LISTS: &[&str] = &[
     "local_preload_libraries",
 ];
 
-/// `None` unless this is a `pg_get_function*` call whose argument is a user-defined routine.
+/// Evaluates a `pg_get_function*` call whose argument is a user-defined routine. Returns `None` for
+/// any other call.
 pub(super) fn call(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Option<Datum> {
     if !name.starts_with("pg_get_function") {
         return None;

@@ -163,7 +163,8 @@ fn statistic(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Datum 
         "pg_stat_get_last_autoanalyze_time" => analyzed()
             .and_then(|found| found.last_automatic)
             .map_or(Datum::Null, Datum::TimestampTz),
-        // There is no vacuum, no buffer pool and no statistics snapshot.
+        // Quorate has no vacuum, buffer pool or statistics snapshot, so the remaining functions
+        // return NULL for times and 0 for counts.
         _ if name.ends_with("_time") || name.ends_with("_timestamp") => Datum::Null,
         _ => Datum::Int8(0),
     }

@@ -64,7 +64,7 @@ fn holds_any(scope: &Scope<'_>, relation: &Relation, wanted: &str) -> bool {
         })
 }
 
-/// As [`holds_any`], for one column.
+/// Whether the current role owns the relation, or holds one of the `wanted` privileges on `column`.
 fn holds_on_column(
     scope: &Scope<'_>,
     relation: &Relation,

@@ -1,4 +1,4 @@
-//! `triggers` and `triggered_update_columns`.
+//! The views `information_schema.triggers` and `information_schema.triggered_update_columns`.
 
 use types::Datum;
 

@@ -16,8 +16,9 @@ fn specific_name(routine: &Routine) -> Name {
     (routine.schema, format!("{}_{}", routine.name, routine.oid))
 }
 
-/// The names that identify the object containing the definition `stored`; they form the leading
-/// columns of a row of `view`. Returns `None` if `view` does not list this kind of definition.
+/// For an `information_schema.*_usage` view named `view`, returns the leading columns of a row: the
+/// names of the object that contains the definition `stored`. Returns `None` if `view` does not
+/// list this kind of definition.
 fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>> {
     let table = stored.owner.relation();
     Some(match (view.split('_').next()?, stored.site) {
@@ -46,7 +47,8 @@ fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>>
     })
 }
 
-/// The referenced object, its owner and the referenced column.
+/// Resolves a reference for one of the `*_usage` views. Returns the referenced object's name, its
+/// owner and the referenced column, or `None` if `view` does not list this kind of object.
 fn used<'c>(
     catalog: &'c Catalog,
     view: &str,

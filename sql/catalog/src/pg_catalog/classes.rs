@@ -390,7 +390,8 @@ fn unused_name(name: &str, taken: &mut Vec<String>) -> String {
     unused
 }
 
-/// A call is named after its function and a cast after its operand; any other expression is `expr`.
+/// The column name for an index expression. A call is named after its function and a cast after its
+/// operand; any other expression is named `expr`.
 fn expression_name(sql: &str) -> String {
     fn name(expr: &Expr) -> Option<String> {
         match expr {

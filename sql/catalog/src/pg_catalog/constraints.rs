@@ -272,7 +272,8 @@ pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// All comments, or those on one object: (object, catalog, column number or 0, text).
+/// All `COMMENT ON` texts, or only those on the object `wanted`. Each is (object, system catalog,
+/// column number or 0, text).
 pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, String)> {
     let fixed =
         crate::facts::rows("pg_description").iter().filter_map(|row| match row.as_slice() {

@@ -18,7 +18,8 @@ use crate::partitions::Partition;
 use crate::scope::{Scope, letter, part_oid};
 use crate::snapshot::SYS;
 
-/// A catalog, an object in it, and a part of that object or 0.
+/// An object address as in `pg_depend`: the OID of a system catalog, the OID of an object in it,
+/// and a sub-id such as a column number, or 0.
 type Object = (Oid, Oid, i32);
 
 /// `kind` is as in `pg_depend.deptype`: `n` normal, `a` automatic, `i` internal, `e` member of an
@@ -245,7 +246,7 @@ fn of_partition(relation: &Relation, partition: &Partition, rows: &mut Vec<Row>)
     let owner =
         |index: Oid| relation.constraints.iter().find(|known| index_of(known) == Some(index));
     for (own, parent) in &partition.indexes {
-        // An index that a constraint owns depends only on the constraint.
+        // Skip an index that belongs to a constraint: it depends only on that constraint.
         if owner(*own).is_none() {
             both((CLASS_CATALOG, *own, 0), (CLASS_CATALOG, *parent, 0));
         }

@@ -33,7 +33,7 @@ pub(super) fn adapt(catalog: &Catalog, relation: &str, rows: &mut Vec<Row>) {
             }
             is_usable(catalog, name)
         }),
-        // pg_dump leaves out the members of an extension.
+        // List the extension's types as its members, so that pg_dump does not dump them separately.
         "pg_depend" => rows.extend(TYPE_INFO.iter().filter_map(|member| {
             let extension = created(of_type(member.oid))?.oid;
             Some(dependency((TYPE_CATALOG, member.oid, 0), (EXTENSION_CATALOG, extension, 0), 'e'))

@@ -86,7 +86,7 @@ fn members(scope: &Scope<'_>, relation: &Relation) -> Option<Members> {
     Members::of(relation.partitioning.as_ref()?, partitions.map(|partition| &**partition)).ok()
 }
 
-/// `RANGE (a, lower(b))`.
+/// The SQL text of a table's partition key, such as `RANGE (a, lower(b))`.
 pub fn key_definition(scope: &Scope<'_>, relation: &Relation) -> Option<String> {
     let partitioning = relation.partitioning.as_ref()?;
     let parts: Vec<String> = partitioning
@@ -154,7 +154,7 @@ fn parent_of<'s>(scope: &Scope<'s>, relation: &Relation) -> Option<&'s Relation>
     scope.catalog.relation(relation.partition.as_ref()?.parent).map(|parent| &**parent)
 }
 
-/// `FOR VALUES IN (1, 2)`.
+/// The SQL text of a partition's bound, such as `FOR VALUES IN (1, 2)`.
 pub fn bound_text(scope: &Scope<'_>, relation: &Relation) -> Option<String> {
     let types = key_types(parent_of(scope, relation)?);
     let context: &dyn EvalContext = scope.context;
@@ -316,7 +316,8 @@ fn range_terms(
     terms
 }
 
-/// The condition that the key is at least the lower end, or less than the upper end.
+/// The SQL condition for one end of a range partition: if `lower` is set, that the key is at least
+/// `ends`; otherwise, that it is less than `ends`.
 fn range_condition(
     keys: &[String],
     ends: &[End],
@@ -327,8 +328,8 @@ fn range_condition(
     let mut equal: Vec<String> = Vec::new();
     for (place, (key, end)) in keys.iter().zip(ends).enumerate() {
         let End::Value(value) = end else {
-            // MINVALUE in a lower end and MAXVALUE in an upper end admit every key that is equal in
-            // the earlier columns.
+            // This column's end is MINVALUE or MAXVALUE. MINVALUE in a lower end, or MAXVALUE in an
+            // upper end, admits every key that equals the end in the earlier columns.
             if equal.is_empty() {
                 return None;
             }

@@ -78,7 +78,8 @@ fn function_row(function: &FunctionDef) -> Row {
     ]
 }
 
-/// `proallargtypes`, `proargmodes`, `proargnames`.
+/// The values of the `pg_proc` columns `proallargtypes`, `proargmodes` and `proargnames` for a
+/// built-in function.
 fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
     let inputs = function.arguments.len();
     let name = |position: usize| function.argument_names.get(position).map_or("", String::as_str);

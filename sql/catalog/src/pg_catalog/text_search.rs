@@ -26,10 +26,11 @@ pub struct TextSearchObject {
     pub comment: Option<String>,
 }
 
-/// Parsers and templates are always built in.
+/// The kind and contents of a text search object. Parsers and templates have no contents, because
+/// they are always built in.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Definition {
-    /// Sorted by token type.
+    /// A text search configuration: its dictionaries for each token type, sorted by token type.
     Configuration(Mappings),
     Dictionary {
         template: Oid,
@@ -39,7 +40,8 @@ pub enum Definition {
     Template,
 }
 
-/// Each class has its own namespace. The discriminant is the OID of its system catalog.
+/// The kind of a text search object. Each kind has its own namespace. The discriminant is the OID
+/// of the kind's system catalog.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Class {
     Dictionary = 3600,

@@ -138,7 +138,8 @@ pub fn pg_stats(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// `last_value` is null without SELECT or USAGE on the sequence.
+/// The rows of `pg_sequences`. `last_value` is NULL unless the role has SELECT or USAGE on the
+/// sequence.
 pub fn pg_sequences(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let (catalog, role) = (scope.catalog, scope.context.current_role());
     let readable: Vec<Oid> = scope

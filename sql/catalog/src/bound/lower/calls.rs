@@ -1,4 +1,4 @@
-//! Lowers function calls, SQL/JSON constructors, windows and sort keys.
+//! Converts bound function calls, SQL/JSON constructors, windows and sort keys back to syntax.
 
 use syntax::ast::{self, Expr, FrameBound, LiteralValue, NullsOrder, SortDirection};
 
@@ -39,9 +39,9 @@ impl Lowering<'_> {
         })))
     }
 
-    /// Lowers a call such as `EXTRACT(f FROM x)` under `Naming::Portable`. The result keeps the
-    /// special SQL syntax, so that the call is still displayed in that syntax after it is bound
-    /// again.
+    /// Converts a call such as `EXTRACT(f FROM x)` to syntax under `Naming::Portable`. The result
+    /// keeps the special SQL syntax, so that the call is still displayed in that syntax after it is
+    /// bound again.
     fn sql_syntax_call(&mut self, call: &SqlSyntaxCall<'_>) -> Option<Expr> {
         let string = |node| word(node).map(|word| literal(LiteralValue::String(word)));
         let arguments = match (call.name, call.arguments.as_slice()) {

@@ -1,7 +1,8 @@
-//! Lowers tests, CASE, subqueries and the constructs that compare with an implied operator.
+//! Converts bound IS tests, CASE, subqueries and the constructs that compare with an implied
+//! operator back to syntax.
 //!
-//! IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. They are expanded
-//! if it is user-defined.
+//! IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. If the operator is
+//! user-defined, they are rewritten as equivalent expressions that name it.
 
 use syntax::ast::{self, Expr, IsTest, LiteralValue, Quantifier};
 
@@ -16,7 +17,7 @@ fn quantifier(all: bool) -> Quantifier {
     if all { Quantifier::All } else { Quantifier::Any }
 }
 
-/// Each branch is a condition and a result.
+/// Builds a CASE expression. Each branch is a condition and a result.
 fn case(operand: Option<Expr>, branches: Vec<(Expr, Expr)>, otherwise: Expr) -> Expr {
     let branch = |(condition, result)| ast::CaseBranch { condition, result, location: NOWHERE };
     Expr::Case(Box::new(ast::CaseExpr {
@@ -75,7 +76,8 @@ impl Lowering<'_> {
         })))
     }
 
-    /// Expanded: `CASE num_nulls(a, b) WHEN 2 THEN false WHEN 1 THEN true ELSE NOT a = b END`.
+    /// Converts `a IS DISTINCT FROM b` to syntax. If the equality operator is user-defined, the
+    /// result is `CASE num_nulls(a, b) WHEN 2 THEN false WHEN 1 THEN true ELSE NOT a = b END`.
     pub(super) fn distinct(&mut self, pair: &Comparison) -> Option<Expr> {
         let (left, right) = self.sides(pair)?;
         if !is_user_defined(&pair.operator) {
@@ -89,7 +91,8 @@ impl Lowering<'_> {
         Some(case(Some(Expr::Function(Box::new(nulls))), branches, differs))
     }
 
-    /// Expanded: `CASE WHEN a = b THEN NULL ELSE a END`.
+    /// Converts `NULLIF(a, b)` to syntax. If the equality operator is user-defined, the result is
+    /// `CASE WHEN a = b THEN NULL ELSE a END`.
     pub(super) fn null_if(&mut self, pair: &Comparison) -> Option<Expr> {
         let (left, right) = self.sides(pair)?;
         if !is_user_defined(&pair.operator) {
@@ -103,7 +106,8 @@ impl Lowering<'_> {
         Some(case(None, vec![(is_equal, literal(LiteralValue::Null))], left))
     }
 
-    /// Expanded: `CASE WHEN operand = condition THEN …`.
+    /// Converts a CASE expression to syntax. If `CASE operand WHEN …` compares with a user-defined
+    /// operator, the result is `CASE WHEN operand = condition THEN …`.
     pub(super) fn case(
         &mut self,
         operand: Option<&Node>,

@@ -1,4 +1,5 @@
-//! Lowers expressions: constants, columns, casts, operators and constructors.
+//! Converts bound expressions back to syntax: constants, columns, casts, operators and
+//! constructors.
 
 use syntax::ast::{self, Expr, IndirectionStep, LiteralValue, SqlValueFunction};
 use types::{Oid, oid};
@@ -84,8 +85,8 @@ impl Lowering<'_> {
         Some(Expr::TypeCast(Box::new(ast::TypeCast { expr, type_name, location: NOWHERE })))
     }
 
-    /// A literal, with a cast unless the literal has the type by itself. A negative number is a
-    /// string with a cast.
+    /// Converts a constant to a literal, with a cast unless the literal already has the right type.
+    /// A negative number becomes a string with a cast.
     fn constant(&self, ty: Type, value: &Value) -> Option<Expr> {
         let text = ConstantText {
             tree: self.tree,
@@ -174,7 +175,8 @@ impl Lowering<'_> {
         Some(Expr::Operator(Box::new(operator)))
     }
 
-    /// Walks the left operands in a loop, because a chain may have thousands of terms.
+    /// Converts a chain of operators, such as `a + b + c`, to syntax. It walks the left operands in
+    /// a loop instead of recursing, because a chain may have thousands of terms.
     fn operator_chain(&mut self, top: &Node) -> Option<Expr> {
         let (mut spine, mut bottom) = (Vec::new(), Some(top));
         while let Some(Node::Operator { operator, left, right }) = bottom {

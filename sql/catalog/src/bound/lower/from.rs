@@ -1,4 +1,4 @@
-//! Lowers FROM items.
+//! Converts the FROM items of a bound tree back to syntax.
 
 use syntax::ast::{self, JoinConstraint, JoinType};
 
@@ -27,7 +27,7 @@ impl Lowering<'_> {
         })
     }
 
-    /// `None` for a join without an alias.
+    /// The alias of the FROM item `range`. `None` for a join without an alias.
     fn alias(&self, range: usize) -> Option<ast::Alias> {
         Some(ast::Alias {
             name: self.aliases.range(range)?,
@@ -76,7 +76,7 @@ impl Lowering<'_> {
         let mut alias = self.alias(item.range)?;
         let (rows_from, column_definitions) = match functions.as_mut_slice() {
             [only] if only.column_definitions.is_empty() => (false, Vec::new()),
-            // `f() AS alias (name type, …)`: the definitions take the place of the column aliases.
+            // In `f() AS alias (name type, …)`, the column definitions replace the column aliases.
             [only] if !with_ordinality => {
                 let definitions = std::mem::take(&mut only.column_definitions).into_iter();
                 let named = definitions.zip(std::mem::take(&mut alias.columns));
@@ -149,7 +149,8 @@ impl Lowering<'_> {
         Some(match &join.on {
             Some(condition) => JoinConstraint::On(self.node(condition)?),
             None if join_type == JoinType::Cross => JoinConstraint::None,
-            // A natural outer join without common columns.
+            // An outer join without a condition was a NATURAL join without common columns, which is
+            // equivalent to `ON true`.
             None => JoinConstraint::On(literal(ast::LiteralValue::Boolean(true))),
         })
     }

@@ -1,4 +1,5 @@
-//! Lowers a bound tree to the binder's input, with the catalog's current names.
+//! Converts ("lowers") a stored bound tree back to a syntax tree for the binder, with the catalog's
+//! current names.
 //!
 //! The result is a syntax tree that the parser could have produced, so the binder needs no rules of
 //! its own for stored definitions. Methods return `None` if the tree refers to an object that does
@@ -19,16 +20,19 @@ use super::aliases::Aliases;
 use super::tree::{Root, Tree};
 use crate::Catalog;
 
-/// The location of a lowered node: errors in it have no position.
+/// The source location of syntax that is generated from a bound tree. Errors in such syntax have no
+/// position.
 const NOWHERE: ast::Location = 0;
 
-/// How a lowered tree names functions and operators.
+/// How functions and operators are named when a bound tree is converted back to syntax.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Naming {
-    /// Every function and operator is pinned to one overload.
+    /// Every function and operator is named so that the binder chooses exactly the overload that
+    /// was stored.
     Pinned,
-    /// User-defined objects are qualified, but overloads are resolved again. For nodes of cluster
-    /// version 1, and for binding an expression again after a column's type has changed.
+    /// User-defined objects are named with their schema, and the binder resolves overloads again.
+    /// Used for nodes of cluster version 1, and to bind an expression again after a column's type
+    /// has changed.
     Portable,
 }
 
@@ -120,7 +124,7 @@ fn integer(value: i32) -> ast::Expr {
     literal(ast::LiteralValue::Integer(value))
 }
 
-/// `ROW(a, b)`.
+/// Builds the expression `ROW(a, b)`.
 fn explicit_row(fields: Vec<ast::Expr>) -> ast::Expr {
     ast::Expr::Row { fields, explicit: true, location: NOWHERE }
 }

@@ -1,4 +1,4 @@
-//! Lowers the INSERT, UPDATE and DELETE statements of a function body.
+//! Converts the bound INSERT, UPDATE and DELETE statements of a function body back to syntax.
 
 use syntax::ast::{self, ConflictAction, ConflictTarget, Statement};
 

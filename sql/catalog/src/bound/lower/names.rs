@@ -1,5 +1,5 @@
-//! Lowers references to relations, types, functions, operators and collations to their current
-//! names.
+//! Converts a bound tree's references to relations, types, functions, operators and collations to
+//! their current names.
 
 use syntax::ast::{self, IntervalFields};
 use types::{Oid, builtin, oid};

@@ -1,4 +1,5 @@
-//! Lowers queries: WITH, SELECT, VALUES, set operations and the clauses after them.
+//! Converts bound queries back to syntax: WITH, SELECT, VALUES, set operations and the clauses
+//! after them.
 
 use syntax::ast::{self, GroupItem, QueryBody};
 
@@ -186,7 +187,8 @@ impl Lowering<'_> {
         Some(ast::Limit { count: self.optional_node((!is_all).then_some(count))?, with_ties })
     }
 
-    /// One clause for each FROM item that a lock names.
+    /// Converts locking clauses such as FOR UPDATE to syntax, with one clause for each FROM item
+    /// that is locked.
     fn locks(&self, locks: &[Lock]) -> Option<Vec<ast::LockingClause>> {
         let mut clauses = Vec::new();
         for lock in locks {

@@ -105,7 +105,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// A sort or grouping key.
+    /// Prints a sort or grouping key.
     pub(super) fn key(&mut self, key: &'a Node) -> Option<()> {
         let key = self.selected(key);
         let wraps = match key {

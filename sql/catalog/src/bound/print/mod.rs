@@ -21,7 +21,7 @@ use crate::{Catalog, SystemContext, quote_identifier};
 pub enum Style<'a> {
     /// `pg_get_*def`: PostgreSQL's layout, with the session's search path and output formats.
     Display { session: &'a dyn SystemContext, pretty: bool },
-    /// Error messages: as the pretty display, without schemas.
+    /// For error messages: like the pretty form of `Display`, but names have no schema.
     Message,
 }
 
@@ -41,7 +41,7 @@ pub struct Printer<'a> {
     out: String,
     aliases: Aliases<'a>,
     level: Level<'a>,
-    /// WITH queries in scope, which hide tables.
+    /// The names of the WITH queries in scope. They shadow tables of the same name.
     ctes: Vec<&'a str>,
 }
 
@@ -110,7 +110,8 @@ impl<'a> Printer<'a> {
         Some(self.out)
     }
 
-    /// An index or partition key: in parentheses unless it looks like a call.
+    /// Prints an index or partition key expression, in parentheses unless it looks like a function
+    /// call.
     pub fn key_expression(self) -> Option<String> {
         let is_call = looks_like_call(self.tree.expression()?);
         self.print().map(|text| if is_call { text } else { format!("({text})") })
@@ -183,7 +184,7 @@ impl<'a> Printer<'a> {
         !matches!(self.owner, Owner::Routine(one) if one.standard_body == Some('r'))
     }
 
-    /// Starts a clause of the current query.
+    /// Starts a clause of the current query, such as FROM or WHERE, on a new line.
     fn clause(&mut self, text: &str) {
         self.line(-QUERY_INDENT, text);
     }

@@ -46,7 +46,8 @@ impl Printer<'_> {
 
     pub(super) fn type_name(&self, ty: Type) -> Option<String> {
         let name = match (ty.oid, ty.modifier) {
-            // A bare `character` or `bit` means a length of 1.
+            // Use the internal names of these types, because `character` or `bit` without a length
+            // would mean a length of 1.
             (oid::BPCHAR, -1) => Some("bpchar".to_owned()),
             (oid::BPCHAR_ARRAY, -1) => Some("bpchar[]".to_owned()),
             (oid::BIT, -1) => Some("\"bit\"".to_owned()),

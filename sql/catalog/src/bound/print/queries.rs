@@ -240,7 +240,8 @@ impl<'a> Printer<'a> {
             && self.out.rsplit('\n').next().map_or(0, str::len) + text.len() > self.width
     }
 
-    /// Appends a list member.
+    /// Appends `text`, one item of a select list or FROM list, on a new line if `on_new_line` is
+    /// set.
     fn place(&mut self, text: &str, on_new_line: bool) {
         if text.starts_with('\n') {
             self.trim();
