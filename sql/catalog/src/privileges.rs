@@ -75,8 +75,9 @@ pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)
 }
 
-/// Whether `member` was directly granted `role` WITH ADMIN OPTION, or has CREATEROLE and `role` is
-/// not a superuser and does not require the ADMIN option.
+/// Whether `member` may administer `role`. That holds if it was directly granted `role` WITH ADMIN
+/// OPTION. It also holds if `member` has CREATEROLE, unless `role` is a superuser or requires the
+/// ADMIN option.
 pub fn holds_admin_option(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     was_granted_admin(catalog, member, role) || administers_by_createrole(catalog, member, role)
 }
@@ -166,14 +167,14 @@ pub fn database_grants(database: &Database) -> Vec<Grant> {
     })
 }
 
-/// By default, PUBLIC may execute a routine.
+/// The grants on a routine. Without an explicit ACL, PUBLIC and the owner have EXECUTE.
 pub fn routine_grants(routine: &Routine) -> Vec<Grant> {
     routine.grants.clone().unwrap_or_else(|| {
         vec![default_grant(0, routine.owner, "X"), default_grant(routine.owner, routine.owner, "X")]
     })
 }
 
-/// By default, PUBLIC may use a type.
+/// The grants on a type. Without an explicit ACL, PUBLIC and the owner have USAGE.
 pub fn type_grants(user_type: &UserType) -> Vec<Grant> {
     let owner = user_type.owner;
     let plain = || vec![default_grant(0, owner, "U"), default_grant(owner, owner, "U")];

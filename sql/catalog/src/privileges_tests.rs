@@ -58,7 +58,7 @@ fn catalog() -> Catalog {
 }
 
 #[test]
-fn relation_check_admits_owner_inheriting_member_and_superuser() {
+fn table_privilege_check_admits_owner_inheriting_member_and_superuser() {
     let catalog = catalog();
     let mut relation = table(30_000, "t", vec![column(1, "a", types::oid::INT4)]);
     relation.owner = 20_001;
@@ -77,7 +77,7 @@ fn relation_check_admits_owner_inheriting_member_and_superuser() {
 }
 
 #[test]
-fn relation_check_honours_public_and_column_grants() {
+fn table_privilege_check_honours_public_and_column_grants() {
     let catalog = catalog();
     let mut first = column(1, "a", types::oid::INT4);
     first.grants = Some(vec![grant(20_004, "r", "")]);
@@ -94,7 +94,7 @@ fn relation_check_honours_public_and_column_grants() {
 }
 
 #[test]
-fn schema_and_database_default_privileges() {
+fn ordinary_role_may_use_public_schema_and_connect_but_not_create() {
     let catalog = catalog();
     let public = catalog.schema_by_name("public").expect("public");
     assert!(check_schema(&catalog, 20_004, public, 'U').is_ok());

@@ -1,4 +1,4 @@
-//! User-defined range types, as overload resolution and coercion need them.
+//! Describes user-defined range types in the form that overload resolution and type coercion use.
 
 use functions::definition::{CastDef, FunctionDef};
 use functions::user_defined_ranges::{self, RangeType};

@@ -40,7 +40,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Seven bits per byte, least significant first.
+    /// Writes a variable-length integer: seven bits per byte, least significant first.
     fn varint(&mut self, mut value: u128) {
         while value > 0x7F {
             self.out.push((value & 0x7F) as u8 | 0x80);
@@ -49,7 +49,7 @@ impl Writer<'_> {
         self.out.push(value as u8);
     }
 
-    /// The encoding of signed integers, in which small magnitudes are short.
+    /// Writes a signed integer in zigzag encoding, in which small magnitudes take few bytes.
     fn zigzag(&mut self, value: i128) {
         self.varint(((value << 1) ^ (value >> 127)) as u128);
     }
@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renumbering_changes_only_oids() {
+    fn descriptor_renumbering_changes_only_oids() {
         let mut relation = crate::system_relations().swap_remove(0);
         relation.options = vec![("fillfactor".to_owned(), "20000".to_owned())];
         relation.columns[0].modifier = 20_000;

@@ -1,7 +1,7 @@
-//! User-defined functions, as overload resolution needs them.
+//! Describes user-defined functions in the form that overload resolution uses.
 //!
-//! A definition is built when a call is resolved and belongs to the plan. The body is looked up by
-//! OID when it runs.
+//! A function's definition is built when a call is resolved, and is owned by the plan. The
+//! function's body is looked up by OID when the call runs.
 
 use std::sync::Arc;
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn resolved_function_is_not_cached_and_compares_by_oid() {
+    fn user_function_definition_is_not_cached_and_compares_by_oid() {
         let catalog = Catalog::new(Timestamp::ZERO, []);
         let resolve = |oid| definition(&catalog, &routine(oid));
         assert_eq!(resolve(20_000), resolve(20_000));

@@ -1,8 +1,8 @@
 //! Row-level security: the policies of tables, the roles that they apply to, and `pg_policy`.
 //!
-//! A table's policies have their own descriptor, so the descriptors of other tables need no field
-//! for them. A stored condition calls the table's row [`ROW`]: no table in a subquery can hide that
-//! name, and it survives a rename of the table.
+//! A table's policies are stored in a separate descriptor, so tables without policies need no field
+//! for them. The stored SQL of a policy refers to the table by the alias [`ROW`]. No table in a
+//! subquery can shadow this alias, and it stays valid when the table is renamed.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array, letter, opt_text, text_array};
 use crate::snapshot::Catalog;
 
-/// The name of the checked row in stored conditions.
+/// The alias by which a policy's stored condition refers to the row being checked.
 pub const ROW: &str = "$row";
 
 /// The row-level security settings and policies of one table.
@@ -41,7 +41,7 @@ pub struct Policy {
     pub command: PolicyCommand,
     /// The roles that the policy applies to. PUBLIC is stored as a single entry, 0.
     pub roles: Vec<Oid>,
-    /// A stored expression over [`ROW`].
+    /// The USING condition, as a stored expression that refers to the table's row as [`ROW`].
     pub using: Option<String>,
     pub check: Option<String>,
     /// Whether USING or WITH CHECK contains a subquery. Only such policies can recurse into other
@@ -140,7 +140,8 @@ fn policies<'s>(scope: &'s Scope<'_>) -> impl Iterator<Item = (&'s Arc<Relation>
 
 pub fn pg_policy(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_oid("polrelid");
-    // Clients that do not sort expect creation order, as in PostgreSQL.
+    // Sort the policies by OID, because clients that omit ORDER BY expect creation order, as in
+    // PostgreSQL.
     let mut policies: Vec<_> = policies(scope).collect();
     policies.sort_by_key(|(_, policy)| policy.oid);
     policies

@@ -1,5 +1,6 @@
-//! The input of every builder of system rows: the catalog, the session and the query's equality
-//! conditions. Also helpers that build datums.
+//! The context from which the rows of system catalogs and views are built: the catalog, the session
+//! and the query's equality conditions. The module also has helpers that build datums for those
+//! rows.
 
 use std::sync::Arc;
 
@@ -44,8 +45,9 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// All relations, or only the one whose OID the query compares `column` with. The OID of an
-    /// index selects its table.
+    /// The relations to list in a system view. If the query has a condition `column = oid`, only
+    /// the relation with that OID is returned, or, for the OID of an index, its table. Otherwise
+    /// all relations are returned.
     pub fn relations(&self, column: &str) -> Vec<&'a Arc<Relation>> {
         match self.equal_oid(column) {
             Some(wanted) => self
@@ -163,8 +165,8 @@ pub fn opt_acl(catalog: &Catalog, grants: Option<&Vec<Grant>>) -> Datum {
     grants.map_or(Datum::Null, |grants| acl(catalog, grants))
 }
 
-/// An OID for a sub-object that has none of its own. It is unique within one system catalog, the
-/// same in every snapshot, and above the OIDs of all user-defined objects.
+/// Derives an OID for a part of an object that has no OID of its own. The result is unique within
+/// one system catalog, stable across snapshots, and above the OIDs of all user-defined objects.
 pub fn part_oid(whole: Oid, part: u32) -> Oid {
     0x8000_0000 | ((whole & 0x000F_FFFF) << 11) | (part & 0x7FF)
 }

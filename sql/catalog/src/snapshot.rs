@@ -29,13 +29,13 @@ use crate::statistics::ExtendedStatistics;
 
 /// PostgreSQL's OID of `pg_catalog`.
 pub const PG_CATALOG: Oid = 11;
-/// `public`.
+/// The OID of the schema `public`.
 pub const PUBLIC: Oid = 2_200;
-/// `information_schema`.
+/// The OID of the schema `information_schema`.
 pub const INFORMATION_SCHEMA: Oid = 13_000;
-/// `pg_toast`: exists because clients name it.
+/// The OID of the schema `pg_toast`, which exists only because clients refer to it.
 pub const PG_TOAST: Oid = 99;
-/// `sys`: Quorate's own views and functions.
+/// The OID of the schema `sys`, which holds Quorate's own views and functions.
 pub const SYS: Oid = 13_001;
 /// The schema of the session's temporary objects, which every session names `pg_temp`. Sessions do
 /// not see each other's objects, so all use the same OID and name.
@@ -81,11 +81,12 @@ pub struct Catalog {
     collations: BTreeMap<Oid, Arc<Collation>>,
     text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
     row_security: BTreeMap<Oid, Arc<RowSecurity>>,
-    /// Table → its row-level security.
+    /// Maps a table's OID to the OID of its row-level security descriptor.
     secured_tables: HashMap<Oid, Oid>,
     schema_names: HashMap<String, Oid>,
     relation_names: HashTrieMapSync<(Oid, String), Oid>,
-    /// Indexes share the relations' names: (schema, name) → (table, index).
+    /// Maps (schema, index name) to (table OID, index OID). Indexes and relations share one
+    /// namespace.
     index_names: HashTrieMapSync<(Oid, String), (Oid, Oid)>,
     index_owners: HashTrieMapSync<Oid, Oid>,
     /// (schema, name) → the number of constraints with that name.
@@ -154,7 +155,7 @@ fn take<T>(map: &mut RedBlackTreeMapSync<Oid, Arc<T>>, oid: Oid) -> Option<Arc<T
 }
 
 impl Catalog {
-    /// The catalog of these descriptors, and of the system's own virtual relations.
+    /// Builds a catalog from `descriptors` and the built-in virtual relations.
     pub fn new(version: Timestamp, descriptors: impl IntoIterator<Item = Descriptor>) -> Catalog {
         let mut catalog = Catalog { version, database: BOOTSTRAP_DATABASE, ..Catalog::default() };
         for relation in crate::system_relations() {
@@ -551,7 +552,8 @@ impl Catalog {
     }
 
     pub fn user_type(&self, oid: Oid) -> Option<&Arc<UserType>> {
-        // Every recursion over nested types passes through here.
+        // Check the stack depth and cancellation here, because every recursion over nested types
+        // calls this function.
         limits::check();
         self.types.get(&oid)
     }

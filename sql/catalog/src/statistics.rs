@@ -23,7 +23,8 @@ pub struct ExtendedStatistics {
     pub table: Oid,
     /// The attribute numbers, in ascending order.
     pub columns: Vec<AttributeNumber>,
-    /// As in `pg_statistic_ext.stxkind`: `d`, `f`, `m`, `e`, in this order.
+    /// The kinds of statistics to gather, as the letters of `pg_statistic_ext.stxkind`: a subset of
+    /// `d`, `f`, `m` and `e`, in this order.
     pub kinds: String,
     /// The statistics target, at most 10,000. With 0, nothing is gathered. With −1, the largest
     /// target of the columns is used, or else the default target.
@@ -37,7 +38,7 @@ pub struct ExtendedStatistics {
 /// The results of ANALYZE for a group of columns.
 #[derive(Clone, Debug, Default)]
 pub struct GroupStatistics {
-    /// The statistics object.
+    /// The OID of the extended statistics object that these results belong to.
     pub object: Oid,
     /// The attribute numbers, in ascending order.
     pub columns: Vec<AttributeNumber>,
@@ -46,7 +47,8 @@ pub struct GroupStatistics {
     /// Functional dependencies: the determining columns, the dependent column, and the fraction of
     /// rows for which it holds.
     pub dependencies: Vec<(Vec<AttributeNumber>, AttributeNumber, f64)>,
-    /// Combinations of values of all the columns, the most common first.
+    /// The combinations of values that occur in the statistics object's columns, the most common
+    /// first.
     pub most_common: Vec<CommonCombination>,
 }
 
@@ -54,7 +56,7 @@ pub struct GroupStatistics {
 #[derive(Clone, Debug)]
 pub struct CommonCombination {
     pub values: Vec<Datum>,
-    /// The fraction of rows that have it.
+    /// The fraction of rows that have this combination of values.
     pub fraction: f64,
     /// The fraction of rows that would have this combination if the columns were independent.
     pub independent: f64,
@@ -96,7 +98,8 @@ fn object(entries: impl Iterator<Item = String>) -> Datum {
     if entries.is_empty() { Datum::Null } else { text(&format!("{{{}}}", entries.join(", "))) }
 }
 
-/// Each analyzed statistics object with its results.
+/// Each extended statistics object (CREATE STATISTICS) that has been analyzed, with the data that
+/// ANALYZE gathered for it.
 fn gathered<'s>(
     scope: &'s Scope<'_>,
 ) -> impl Iterator<Item = (&'s Arc<ExtendedStatistics>, GroupStatistics)> {
@@ -110,7 +113,8 @@ fn gathered<'s>(
     })
 }
 
-/// The most common values are shown only in `pg_stats_ext`.
+/// The rows of `pg_statistic_ext_data`. The most common values are left out; only `pg_stats_ext`
+/// shows them.
 pub fn pg_statistic_ext_data(scope: &Scope<'_>) -> Vec<Row> {
     let rows = gathered(scope).map(|(statistics, group)| {
         vec![

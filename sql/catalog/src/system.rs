@@ -40,11 +40,12 @@ pub struct SettingRow {
     pub value: String,
     pub unit: String,
     pub category: String,
-    /// `user`, `superuser`, `internal` …
+    /// Who may change the setting and when, as in `pg_settings.context`: `user`, `superuser`,
+    /// `internal` and so on.
     pub context: String,
-    /// `bool`, `integer`, `real`, `enum`, `string`.
+    /// The type of the setting: `bool`, `integer`, `real`, `enum` or `string`.
     pub kind: String,
-    /// `default`, `session`, `client`, `configuration file`.
+    /// Where the current value comes from: `default`, `session`, `client` or `configuration file`.
     pub source: String,
     pub minimum: Option<String>,
     pub maximum: Option<String>,
@@ -99,11 +100,11 @@ pub struct AdvisoryKey {
     pub part: i16,
 }
 
-/// The `AdvisoryKey::part` of a table lock. Table locks are passed to `pg_locks` in the same list
-/// as advisory locks.
+/// The value of `AdvisoryKey::part` that marks an entry as a table lock. It is needed because table
+/// locks and advisory locks are passed to `pg_locks` in one list.
 pub const TABLE_PART: i16 = 0;
-/// The `AdvisoryKey::part` of a row lock. Row locks are passed to `pg_locks` in the same list as
-/// advisory locks.
+/// The value of `AdvisoryKey::part` that marks an entry as a row lock. It is needed because row
+/// locks and advisory locks are passed to `pg_locks` in one list.
 pub const ROW_PART: i16 = -1;
 
 /// A request for an advisory lock.
@@ -133,7 +134,7 @@ pub struct AdvisoryLock {
 /// The results and times of ANALYZE for a relation.
 #[derive(Clone, Debug, Default)]
 pub struct RelationStatistics {
-    /// Microseconds since 2000-01-01 UTC.
+    /// The time of the last ANALYZE, in microseconds since 2000-01-01 UTC.
     pub last_analyze: Option<i64>,
     pub last_automatic: Option<i64>,
     pub analyze_count: i64,
@@ -156,7 +157,8 @@ pub struct ColumnSummary {
     pub correlation: f64,
 }
 
-/// The rows of a table or the entries of an index, before compression and replication.
+/// The number and size of a table's rows or of an index's entries, before compression and
+/// replication.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measurement {
     pub count: u64,
@@ -197,7 +199,8 @@ pub trait SystemContext: EvalContext {
     /// The estimated size of a table or of one of its indexes.
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
-    /// Reads all committed rows of a table, or entries of one of its indexes.
+    /// Counts the committed rows of a table, or the entries of one of its indexes, and their sizes,
+    /// by reading all of them.
     fn measure(&self, _table: TableId, _index: Option<u16>) -> SqlResult<Measurement> {
         Ok(Measurement::default())
     }
@@ -213,7 +216,8 @@ pub trait SystemContext: EvalContext {
         self.measure_bytes(table, index)
     }
 
-    /// The catalog of any database; `None` without a session.
+    /// The catalog of the given database, which need not be the session's own; `None` if there is
+    /// no session.
     fn database_catalog(
         &self,
         _database: Oid,
@@ -229,7 +233,7 @@ pub trait SystemContext: EvalContext {
     /// The row count that ANALYZE estimated; −1 if it never ran.
     fn estimated_rows(&self, relation: Oid) -> f64;
 
-    /// `None` if the relation was never analyzed.
+    /// The statistics that ANALYZE gathered for the relation; `None` if it was never analyzed.
     fn relation_statistics(&self, _relation: Oid) -> Option<RelationStatistics> {
         None
     }
@@ -299,11 +303,11 @@ pub trait SystemContext: EvalContext {
     /// `pg_current_xact_id()`: this transaction's id, assigned on first use.
     fn transaction_number(&self) -> SqlResult<i64>;
 
-    /// `sys.transaction_id()`: the same id as a UUID.
+    /// `sys.transaction_id()`: the id that `pg_current_xact_id()` returns, as a UUID.
     fn transaction_id(&self) -> SqlResult<uuid::Uuid>;
 
-    /// Whether the transaction has asked for its id or has written, after which PostgreSQL would
-    /// have assigned one.
+    /// Whether PostgreSQL would have assigned a transaction id by now: the transaction has written
+    /// a row or asked for its id.
     fn has_transaction_number(&self) -> bool;
 
     /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too
@@ -325,9 +329,11 @@ pub trait SystemContext: EvalContext {
         Ok(Vec::new())
     }
 
-    /// Rows that the node supplies, by relation name: the relations of `sys`, `pg_hba_file_rules`,
-    /// `pg_stat_statements`, and `relation_use` (oid, scans, rows read, inserted, updated, deleted,
-    /// last scan), from which `pg_stat_*_tables` are computed. `None` if there is no such relation.
+    /// Returns the rows of a system relation whose contents come from the node rather than from the
+    /// catalog; `None` if there is no such relation. The relations are those of schema `sys`,
+    /// `pg_hba_file_rules`, `pg_stat_statements` and `relation_use`. The `pg_stat_*_tables` views
+    /// are computed from `relation_use`, whose columns are: oid, scans, rows read, inserted,
+    /// updated, deleted, last scan.
     fn system_rows(&self, _relation: &str) -> Option<Vec<Vec<Datum>>> {
         None
     }

@@ -1,5 +1,5 @@
-//! The system relations over a small schema, and the texts that PostgreSQL 16 gives for the same
-//! definitions.
+//! Tests that the system relations and the `pg_get_…def` functions describe a small schema as
+//! PostgreSQL 16 does.
 
 use functions::EvalContext;
 use functions::context::Formats;
@@ -346,8 +346,8 @@ fn equality_conditions_filter_system_rows() {
 }
 
 #[test]
-// This crate has no binder, so expressions appear as stored. `tests/differential` compares bound
-// ones with PostgreSQL.
+// This crate has no binder, so the expected texts show expressions as they are stored.
+// `tests/differential` compares the output for bound expressions with PostgreSQL's.
 fn definition_functions_match_postgresql() {
     for (object, number, pretty, expected) in [
         (30_001, 0, false, "CREATE UNIQUE INDEX orders_pkey ON public.orders USING btree (id)"),

@@ -18,7 +18,7 @@ pub const DELETE: i16 = 8;
 pub const UPDATE: i16 = 16;
 pub const TRUNCATE: i16 = 32;
 pub const INSTEAD: i16 = 64;
-/// INITIALLY DEFERRED. PostgreSQL has no such bit.
+/// The flag for a trigger that is INITIALLY DEFERRED. PostgreSQL's `tgtype` has no such bit.
 pub const DEFERRED: i16 = 256;
 
 /// A function that runs when rows of a table change.
@@ -27,14 +27,15 @@ pub struct Trigger {
     pub oid: Oid,
     pub name: String,
     pub function: Oid,
-    /// As `pg_trigger.tgtype`.
+    /// The trigger's level, timing and events, as the bits of `pg_trigger.tgtype`.
     pub kind: i16,
     /// The columns of `UPDATE OF`; empty means any column.
     pub columns: Vec<AttributeNumber>,
-    /// A stored expression over `old` and `new`.
+    /// The WHEN condition, as a stored expression that may refer to `old` and `new`.
     pub when: Option<String>,
     pub arguments: Vec<String>,
-    /// As `pg_trigger.tgenabled`: `O`, `D`, `R`, `A`.
+    /// When the trigger fires, as in `pg_trigger.tgenabled`: `O` (normally), `D` (disabled), `R`
+    /// (replica only) or `A` (always).
     pub enabled: char,
     /// Created by CREATE CONSTRAINT TRIGGER.
     pub constraint: bool,
@@ -62,7 +63,8 @@ impl Trigger {
         matches!(self.enabled, 'O' | 'A') && self.kind & INSTEAD != 0 && self.kind & event != 0
     }
 
-    /// As [`Trigger::is_instead`], even while it is disabled.
+    /// Whether this is an INSTEAD OF trigger for the event. Unlike [`Trigger::is_instead`], it is
+    /// true even while the trigger is disabled.
     pub fn is_instead_of(&self, event: i16) -> bool {
         self.kind & INSTEAD != 0 && self.kind & event != 0
     }

@@ -231,8 +231,8 @@ fn resolve_support_function(
                 || is_polymorphic(*declared)
                     && is_compatible_family(*given) == is_compatible_family(*declared)
         });
-    // Reject a match in which the function's polymorphic parameters of one family would receive
-    // both a polymorphic and a concrete argument type.
+    // Reject the function if two of its parameters from the same polymorphic family (`anyelement`
+    // or `anycompatible`) would receive one polymorphic and one concrete argument type.
     let pairs =
         || given.iter().zip(definition.arguments.iter()).filter(|pair| is_polymorphic(*pair.1));
     let is_mixed = pairs().any(|(open, family)| {

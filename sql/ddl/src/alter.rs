@@ -435,8 +435,8 @@ fn pass_number(action: &AlterTableAction) -> u8 {
     }
 }
 
-/// Fails if a key names a missing column. For a primary key, PostgreSQL reports the error of its
-/// implicit SET NOT NULL.
+/// Fails if a primary key or unique constraint names a column that does not exist. For a primary
+/// key, the error is the one of SET NOT NULL, because PostgreSQL runs that implicit action first.
 fn require_key_columns(table: &Relation, kind: &syntax::ast::ConstraintKind) -> SqlResult<()> {
     let (key, is_primary) = match kind {
         syntax::ast::ConstraintKind::PrimaryKey(key) => (key, true),

@@ -45,7 +45,8 @@ pub(crate) fn add_column(
         let ty = SqlType::with_modifier(column.type_oid, column.modifier);
         let text = match column.generated {
             Generated::Virtual => None,
-            // Existing rows get NULL, which a domain may refuse.
+            // Without a default, existing rows get NULL. If the column's domain rejects NULL, use
+            // an explicit `NULL` expression, so that the domain's check is applied to those rows.
             _ => effective_default(ddl.catalog(), column)
                 .or_else(|| domain::rejects_null(ddl.scope(), ty.oid).then(|| "NULL".to_owned())),
         };

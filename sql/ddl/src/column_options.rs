@@ -60,8 +60,8 @@ pub(crate) fn require_delta_type(column: &Column) -> SqlResult<()> {
     ))
 }
 
-/// Rewrites the table if older rows do not store a delta column, because a delta can be applied
-/// only to a stored value.
+/// Schedules a table rewrite if a `merge = delta` column was added after some rows were written, so
+/// that those rows do not store it. A delta can be applied only to a stored value.
 pub(crate) fn materialize_delta_columns(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

@@ -37,7 +37,8 @@ type Dependent = (Object, bool);
 /// A target of a DROP, or an object that depends on one.
 pub(crate) struct DropEntry {
     pub object: Object,
-    /// The object through which this one was first reached; `None` for a target.
+    /// The object that this one depends on, through which the cascade first reached it. `None` if
+    /// the DROP statement names this object itself.
     pub on: Option<Object>,
     /// Whether the object is dropped automatically with another, without CASCADE.
     pub is_automatic: bool,

@@ -163,7 +163,7 @@ pub(crate) fn qualified_name(catalog: &Catalog, schema: Oid, name: &str) -> Stri
     catalog::qualified(&schema_name(catalog, schema), name)
 }
 
-/// `=(integer,integer)`, as messages name an operator.
+/// Formats an operator for error messages, for example `=(integer,integer)`.
 pub(crate) fn operator_signature(scope: &Scope<'_>, operator: &Operator) -> String {
     let name = match scope.search_path().contains(&operator.schema) {
         true => operator.name.clone(),
@@ -236,8 +236,8 @@ pub(crate) fn object_type_tag(object_type: ObjectType) -> String {
     }
 }
 
-/// `f(integer,text)`, as messages name a routine; with its schema if that is not in the search
-/// path.
+/// Formats a routine for error messages, for example `f(integer,text)`. The name is
+/// schema-qualified if the search path does not find the routine.
 pub(crate) fn routine_signature(scope: &Scope<'_>, routine: &Routine) -> String {
     let signature = signature_with_name(scope, &routine.name, routine);
     let inputs = routine.input_types();
@@ -255,7 +255,7 @@ pub(crate) fn routine_signature(scope: &Scope<'_>, routine: &Routine) -> String 
     }
 }
 
-/// A name with the types of a routine's arguments.
+/// Formats `name(type,…)` from `name` and the input types of the routine `of`.
 pub(crate) fn signature_with_name(scope: &Scope<'_>, name: &str, of: &Routine) -> String {
     let types: Vec<String> = of.input_types().into_iter().map(|ty| type_name(scope, ty)).collect();
     format!("{}({})", quote_identifier(name), types.join(","))

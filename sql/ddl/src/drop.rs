@@ -594,7 +594,8 @@ fn remove_table_parts(ddl: &mut DdlContext<'_>, oid: Oid, parts: &[Object]) -> S
     Ok(())
 }
 
-/// The column keeps its number and its type, so that old rows can still be read.
+/// Marks a column as dropped. It keeps its number and its type, so that old rows can still be
+/// decoded.
 fn mark_dropped(column: &mut Column) {
     column.dropped = true;
     column.name = format!("........pg.dropped.{}........", column.number);

@@ -50,7 +50,8 @@ fn allowed_privileges(kind: &str) -> &'static str {
     }
 }
 
-/// The letters of a privilege list for a kind of object, without column privileges.
+/// Converts the privileges in a GRANT or REVOKE to their ACL letters, skipping those with a column
+/// list. An empty list means ALL privileges of this kind of object.
 pub(crate) fn privilege_letters(privileges: &[Privilege], kind: &str) -> SqlResult<String> {
     if privileges.is_empty() {
         return Ok(allowed_privileges(kind).to_owned());

@@ -23,8 +23,8 @@ pub use stored::{Migration, StaleIndex, migrate, stale_indexes, unmigrated};
 pub trait DdlEnvironment: CatalogView {
     fn catalog(&self) -> &Catalog;
 
-    /// The same session with another catalog and search path, for binding against a statement's own
-    /// changes.
+    /// Returns a copy of this environment with another catalog and search path. It is used to bind
+    /// SQL against a catalog that includes the current statement's changes.
     fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment>;
 
     /// Allocates an OID that is never reused.
@@ -85,7 +85,8 @@ pub struct DdlEffects {
     pub changes: Vec<DescriptorChange>,
     pub schema: Vec<SchemaUse>,
     pub locks: locks::Locks,
-    /// To be done in this order, after `changes` are in the transaction's catalog.
+    /// The operations on stored rows that the query processor must run, in this order, after it has
+    /// applied `changes` to the transaction's catalog.
     pub work: Vec<RowWork>,
     pub notices: Vec<SqlError>,
 }
@@ -99,34 +100,40 @@ pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
 pub enum RowWork {
     /// Fill a new index of an existing table.
     BuildIndex { table: Oid, index: Oid },
-    /// Copy every row to the relation's new table id, and build all its indexes. `columns` has one
-    /// entry per new column, in order: an SQL expression over the old row, or `None` to copy the
-    /// column of the same number. `old` is the relation before the statement.
+    /// Copy every row to the relation's new table id, and build all its indexes. `old` is the
+    /// relation before the statement. `columns` says how to compute each column of the new table,
+    /// in order: by an SQL expression over the old row, or, if `None`, by copying the old column of
+    /// the same number.
     Rewrite { old: Box<catalog::Relation>, table: Oid, columns: Vec<Option<String>> },
-    /// As `Rewrite`, converting the values of composite types that have gained or lost fields.
+    /// Copy every row to a new table id, as `Rewrite` does, and convert the stored values of
+    /// composite types that have gained or lost fields.
     RewriteComposites { old: Box<catalog::Relation>, sources: FieldSources },
-    /// Every row must satisfy the condition (23514 with the constraint's name).
+    /// Check that every row satisfies the CHECK constraint. A violation fails with 23514 and names
+    /// the constraint.
     ValidateCheck { table: Oid, constraint: Oid },
-    /// No row may have NULL in the column (23502).
+    /// Check that no row has NULL in the column. A violation fails with 23502.
     ValidateNotNull { table: Oid, column: catalog::AttributeNumber },
-    /// Every value of a domain column must satisfy `check` (23514) or, if `check` is `None`, be
-    /// non-NULL (23502).
+    /// Check that every value of a domain column satisfies `check` (error 23514) or, if `check` is
+    /// `None`, is not NULL (error 23502).
     ValidateDomain { table: Oid, column: catalog::AttributeNumber, check: Option<String> },
-    /// Every row's foreign key must match a row of the referenced table (23503).
+    /// Check that every row's foreign key matches a row of the referenced table. A violation fails
+    /// with 23503.
     ValidateForeignKey { table: Oid, constraint: Oid },
-    /// No row may reference a row of the detached partition (23503). Other violations of the
-    /// foreign key are ignored.
+    /// Check that no row of `table` references a row of the detached partition. A violation fails
+    /// with 23503. Other violations of the foreign key are ignored.
     ValidateDetached { table: Oid, constraint: Oid, partition: Oid },
-    /// No two rows may conflict under an exclusion constraint or a deferrable key (23P01).
+    /// Check that no two rows conflict under an exclusion constraint or a deferrable unique key. A
+    /// violation fails with 23P01.
     ValidateExclusion { table: Oid, constraint: Oid },
-    /// Every row must satisfy the bounds of this partition and its ancestors (23514).
+    /// Check that every row satisfies the bounds of this partition and its ancestors. A violation
+    /// fails with 23514.
     ValidatePartition { table: Oid, is_default: bool },
     /// Garbage-collect the rows of a table id that is no longer in use, once the transaction
     /// commits.
     DropRows { table: TableId },
     /// Garbage-collect the entries of a dropped index, once the transaction commits.
     DropIndexRows { table: TableId, index: u16 },
-    /// A new table, whose rows only this transaction can see until it commits.
+    /// Register a newly created table, whose rows only this transaction can see until it commits.
     FreshTable { table: TableId },
     /// CREATE TABLE AS, SELECT INTO, CREATE and REFRESH MATERIALIZED VIEW: insert the query's rows.
     Populate { table: Oid, query: String },

@@ -25,7 +25,7 @@ pub struct Locks {
     /// The lock mode for each existing object that the statement changes, including the partitions
     /// of changed tables.
     pub modes: BTreeMap<Oid, LockMode>,
-    /// The tables that the statement names, in its order.
+    /// The tables that the statement names, in the order in which it names them.
     pub(crate) named: Vec<Oid>,
     /// Objects that the statement newly refers to. They must not be dropped or redefined
     /// concurrently.
@@ -65,8 +65,8 @@ pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
         | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
             ShareUpdateExclusive
         }
-        // Only the `n_distinct` options get the weak mode. Other column options, such as `merge`,
-        // change how the column is written.
+        // Only the `n_distinct` options may be changed under SHARE UPDATE EXCLUSIVE. Other column
+        // options, such as `merge`, change how the column is written and need a stronger lock.
         AlterTableAction::AlterColumn {
             action:
                 AlterColumnAction::SetOptions(options) | AlterColumnAction::ResetOptions(options),
@@ -89,7 +89,8 @@ pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
     }
 }
 
-/// `LockMode` lists the modes from the weakest to the strongest.
+/// Returns the stronger of two modes. This relies on `LockMode` declaring its variants from weakest
+/// to strongest.
 fn stronger(left: LockMode, right: LockMode) -> LockMode {
     std::cmp::max_by_key(left, right, |mode| *mode as u8)
 }
@@ -185,9 +186,10 @@ impl Locks {
         *held = stronger(*held, mode);
     }
 
-    /// Extends each table lock that blocks writers to the table's partitions. A statement that adds
-    /// or removes a partition does not lock the other partitions. It takes ACCESS EXCLUSIVE on the
-    /// table itself, because it changes what readers of the table see.
+    /// Extends each table lock that blocks writers to the table's partitions. The exception is a
+    /// statement that adds or removes a partition: it leaves the other partitions unlocked, but
+    /// takes ACCESS EXCLUSIVE on the partitioned table, because it changes what that table's
+    /// readers see.
     fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
         for (oid, mode) in self.modes.clone() {
             let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };
@@ -233,9 +235,10 @@ pub fn weaken_concurrent_detach(
     for (oid, mode) in &mut effects.locks.modes {
         *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
-    // Keep the schema changes only for tables that still block writers. Record the partition and
-    // its ancestors as written, so that a concurrently added foreign key that references one of
-    // them conflicts instead of relying on the detached rows.
+    // Only the tables in `excluded` still block writers, so only they keep their conflict records.
+    // Then make the statement conflict as a writer of the partition and its ancestors. A
+    // concurrently added foreign key that references one of these tables then conflicts, instead of
+    // relying on the detached rows.
     effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         effects.locks.take(table, RowExclusive);
@@ -263,7 +266,8 @@ pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
                     pending.extend(oids_in(&object));
                 }
             }
-            // Row types, indexes and array types are stored in another object's descriptor.
+            // The OID has no descriptor of its own. Row types, indexes and array types are stored
+            // in the descriptor of their table or element type, so depend on that object instead.
             None => {
                 let table = catalog.relation_of_row_type(oid).or(catalog.table_of_index(oid));
                 pending.extend(table.map(|table| table.oid));

@@ -266,7 +266,8 @@ pub(crate) fn report_missing_relation(
     Ok(())
 }
 
-/// A relation that must exist because another descriptor names it.
+/// Returns the relation with this OID, which the caller took from another descriptor. Fails if it
+/// does not exist.
 pub(crate) fn relation_by_oid(catalog: &Catalog, relation: Oid) -> SqlResult<Arc<Relation>> {
     catalog.relation(relation).cloned().ok_or_else(|| {
         error(sqlstate::UNDEFINED_TABLE, format!("relation with OID {relation} does not exist"))

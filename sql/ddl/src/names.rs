@@ -102,7 +102,8 @@ fn is_constraint_name(
     table.is_some_and(among) || catalog.has_constraint_named(schema, name)
 }
 
-/// A free name for a relation: `first_second_label`, with a number if needed.
+/// Chooses an unused relation name of the form `{first}_{second}_{label}`, appending a number if
+/// that name is taken.
 pub(crate) fn choose_relation_name(
     catalog: &Catalog,
     schema: Oid,
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn object_name_truncates_the_longer_part() {
+    fn generated_object_name_truncates_the_longer_part() {
         assert_eq!(object_name("t", "a", "key"), "t_a_key");
         assert_eq!(object_name("t", "", "pkey"), "t_pkey");
         let long = object_name(&"t".repeat(60), "column", "fkey");

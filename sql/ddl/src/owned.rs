@@ -55,7 +55,7 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, drop: &DropOwned) -> SqlResul
     for role in &roles {
         require_no_system_role(ddl.catalog(), *role, "drop")?;
     }
-    // Newest first, as in PostgreSQL.
+    // Drop the newest objects first, as PostgreSQL does.
     let mut targets = objects_owned_by(ddl.catalog(), &roles);
     targets.sort_by_key(|target| std::cmp::Reverse(target.creation_order()));
     if !targets.is_empty() {

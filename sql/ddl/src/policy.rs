@@ -205,7 +205,8 @@ pub(crate) fn alter_policy(ddl: &mut DdlContext<'_>, alter: &AlterPolicy) -> Sql
         return Err(error(sqlstate::SYNTAX_ERROR, message));
     }
     policy.roles = roles.unwrap_or_else(|| policy.roles.clone());
-    // Recompute the dependencies of a condition that the statement leaves unchanged.
+    // For a condition (USING or WITH CHECK) that the statement does not replace, bind the old text
+    // again to recompute its dependencies.
     let stays = |new: Condition, old: &Option<String>| match (&new.text, old) {
         (None, Some(old)) => rebind_condition(ddl.scope(), &relation, old),
         _ => Ok(new),

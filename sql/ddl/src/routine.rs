@@ -112,7 +112,8 @@ impl Options {
                 self.volatility = word.chars().next().unwrap_or('v');
             }
             FunctionOption::Strict(strict) => self.strict = *strict,
-            // A leakproof function may see rows before row-level security has filtered them.
+            // Only a superuser may declare LEAKPROOF, because such a function may see rows before
+            // row-level security has filtered them.
             FunctionOption::LeakProof(true) if !privileges::is_superuser(scope) => {
                 return Err(error(
                     sqlstate::INSUFFICIENT_PRIVILEGE,

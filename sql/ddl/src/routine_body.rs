@@ -160,7 +160,8 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
                 scope.environment(),
                 &options,
             ) {
-                // The index that ON CONFLICT needs may be created after the function.
+                // Accept the body even though no index matches its ON CONFLICT clause, because that
+                // index may be created after the function.
                 Err(failure) if routine.standard_body.is_none() && lacks_arbiter(&failure) => {
                     return Ok(());
                 }
@@ -204,7 +205,8 @@ fn check_result(scope: &Scope<'_>, routine: &Routine, result: ResultColumns) -> 
     }
     let is_row = !columns.is_empty();
     let wanted = if columns.is_empty() { vec![routine.result] } else { columns };
-    // A single column of the composite result type is also accepted.
+    // A function that returns a row may also end with a statement that returns the whole row as one
+    // column.
     let base = |ty: Oid| functions::type_catalog::base_type(scope.catalog(), ty);
     let is_whole = |ty: Oid| {
         ty == oid::RECORD

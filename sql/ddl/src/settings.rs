@@ -40,8 +40,9 @@ pub(crate) fn apply_setting(
                     SetItem::String(text) | SetItem::Word(text) | SetItem::Number(text) => text,
                     SetItem::Interval { text, .. } => text,
                 })
-                // Unlike in a plain SET, one string may hold the whole comma-separated search path,
-                // so a string with commas or quotes is stored unchanged.
+                // Quote each schema name of a `search_path`. A string with commas or quotes is
+                // stored unchanged because here, unlike in a plain SET, one string may hold the
+                // whole path.
                 .map(|text| {
                     if is_path && !text.contains([',', '"']) {
                         catalog::quote_identifier(text)

@@ -27,7 +27,8 @@ fn undefined_statistics(name: &ObjectName) -> SqlError {
     error(sqlstate::UNDEFINED_OBJECT, message)
 }
 
-/// The letters of `pg_statistic_ext.stxkind`; all if none is named.
+/// Converts the statistics kinds that CREATE STATISTICS names to the letters of
+/// `pg_statistic_ext.stxkind`. An empty list selects all kinds.
 fn parse_kinds(words: &[String]) -> SqlResult<String> {
     let known = [("ndistinct", 'd'), ("dependencies", 'f'), ("mcv", 'm')];
     for word in words {

@@ -54,8 +54,8 @@ fn build_usage_index(context: Context<'_>) -> UsageIndex {
         let own = table.map_or(stored.descriptor, |table| table.oid);
         for reference in tree.iter().flat_map(|tree| tree.dependencies(context.catalog, table)) {
             let is_own_column = matches!(reference, Reference::Column(table, _) if table == own);
-            // Skip a relation's references to itself, and the columns of its partition key, which
-            // the `inheritance` module protects.
+            // Skip a relation's references to itself. Also skip the columns of its partition key,
+            // because the `inheritance` module already prevents changes to them.
             if reference != Reference::Relation(own)
                 && !(is_own_column && stored.site == Site::PartitionKey)
             {
@@ -136,7 +136,7 @@ pub(crate) fn routine_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(
     Ok(needing_cascade(found))
 }
 
-/// Aggregates that sort by the operator.
+/// The objects that depend on the operator: the aggregates that have it as their sort operator.
 pub(crate) fn operator_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
     let sorted = |parts: &catalog::AggregateParts| parts.sort_operator == oid;
     let aggregates =

@@ -17,13 +17,13 @@ const DEFAULT_M: i64 = 16;
 
 const DEFAULT_EF_CONSTRUCTION: i64 = 64;
 
-/// The options of `USING ivfflat`.
+/// Validates the `WITH (…)` options of an index `USING ivfflat`.
 pub(crate) fn check_ivfflat_options(create: &CreateIndex) -> SqlResult<()> {
     index::require_known_options(create, &["lists"])?;
     integer_option(create, "lists", 1, 32_768).map(|_| ())
 }
 
-/// The options of `USING hnsw`.
+/// Validates the `WITH (…)` options of an index `USING hnsw`.
 pub(crate) fn check_hnsw_options(create: &CreateIndex) -> SqlResult<()> {
     index::require_known_options(create, &["m", "ef_construction"])?;
     let m = integer_option(create, "m", 2, 100)?.unwrap_or(DEFAULT_M);

@@ -21,7 +21,7 @@ use crate::{
 /// The name and type of an output column.
 type Output = (String, SqlType);
 
-/// A bound query.
+/// The query of a view or of CREATE TABLE AS, after binding.
 pub(crate) struct StoredQuery {
     pub text: String,
     pub outputs: Vec<Output>,

@@ -43,7 +43,8 @@ impl InsertPipeline {
         prefetch::lock_new_keys(&*self.env, &codec, rows)
     }
 
-    /// Inserts rows in `relation.columns` order, defaults filled in, dropped columns NULL.
+    /// Inserts the rows. Each must have its values in the order of `relation.columns`, with
+    /// defaults already filled in and NULL for dropped columns.
     pub fn insert(&mut self, rows: impl IntoIterator<Item = Row>) -> SqlResult<()> {
         self.env.check_interrupts()?;
         let env = &*self.env;
@@ -89,7 +90,7 @@ pub struct RowCopier {
 /// A callback that receives the key and the value of a row or an index entry.
 pub type PairSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> SqlResult<()>;
 
-/// A row id and a row. The id is the key if the table has no primary key.
+/// A row id and a row to copy. The id serves as the row's key if the table has no primary key.
 pub type CopiedRow = ([u8; 16], Row);
 
 impl RowCopier {
@@ -130,7 +131,8 @@ impl RowCopier {
         })
     }
 
-    /// Writes rows in `relation.columns` order, dropped columns NULL.
+    /// Inserts the rows into the rewritten table. Each row must have its values in the order of
+    /// `relation.columns`, with NULL for dropped columns.
     pub fn insert(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
         let codec = RowCodec::cached(&self.target.relation)?;
         prefetch::unique_keys(&*self.env, &codec, rows.iter().map(|(_, row)| row))?;
@@ -146,8 +148,8 @@ impl RowCopier {
         target.exclusions.is_empty()
     }
 
-    /// Checks rows and gives `sink` the pairs that [`RowCopier::insert`] would write. The caller
-    /// finds duplicate keys.
+    /// Checks the rows' constraints, and passes to `sink` each key and value that
+    /// [`RowCopier::insert`] would write. The caller must detect duplicate keys.
     pub fn encode(&self, rows: Vec<CopiedRow>, sink: PairSink<'_>) -> SqlResult<()> {
         self.each(rows, |writer, id, mut row| {
             writer.complete(&mut row)?;
@@ -172,9 +174,10 @@ impl RowCopier {
     }
 }
 
-/// Builds the entries of one index for existing rows, each given with its key. A duplicate in a
-/// unique index within the batch fails with 23505. The caller checks for duplicates among earlier
-/// entries: the [`Write::key`] of an exclusive write must not exist yet.
+/// Builds the entries of one index for a batch of existing rows, each given with its key. For a
+/// unique index, a duplicate within the batch fails with 23505. Duplicates of entries from earlier
+/// batches are left to the caller, which must check that the [`Write::key`] of each write with the
+/// exclusive conflict class does not exist yet.
 pub fn build_index_entries(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -262,8 +265,8 @@ impl<'a> EntryEncoder<'a> {
     }
 }
 
-/// Returns the unique violation for a duplicate row key or index entry. For an entry, the row that
-/// it points to must be readable.
+/// Builds the unique violation error for a duplicate row key or index entry. For an index entry,
+/// the row that it points to must be readable through `env`.
 pub fn duplicate_error(
     env: &dyn Environment,
     target: &Target,

@@ -63,7 +63,8 @@ pub struct Context {
     memory: Arc<MemoryAccount>,
     pub(crate) instrumented: bool,
     pub(crate) affected: Cell<u64>,
-    /// Positive while a WITH query runs, whose rows do not count as affected.
+    /// The nesting depth of running WITH queries. While it is positive, written rows do not count
+    /// towards the statement's affected rows.
     pub(crate) cte_depth: Cell<u32>,
     pub(crate) events: RefCell<EventQueue>,
 }

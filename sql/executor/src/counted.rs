@@ -60,7 +60,7 @@ impl Context {
             .then(|| Arc::clone(self.reads.borrow_mut().entry(self.running.get()).or_default()))
     }
 
-    /// As [`crate::Environment::scan`].
+    /// Like [`crate::Environment::scan`], but counts the rows read under EXPLAIN ANALYZE.
     pub(crate) fn scan(&self, mut request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
         let Some(reads) = self.reads() else {
             return self.env().scan(request);
@@ -72,7 +72,7 @@ impl Context {
         Ok(reads.counting(self.env().scan(request)?))
     }
 
-    /// As [`crate::Environment::get`].
+    /// Like [`crate::Environment::get`], but counts the row read under EXPLAIN ANALYZE.
     pub(crate) fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         let value = self.env().get(key)?;
         if let (Some(reads), Some(value)) = (self.reads(), &value) {
@@ -81,7 +81,7 @@ impl Context {
         Ok(value)
     }
 
-    /// As [`crate::Environment::multi_get`].
+    /// Like [`crate::Environment::multi_get`], but counts the rows read under EXPLAIN ANALYZE.
     pub(crate) fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let values = self.env().multi_get(keys)?;
         if let Some(reads) = self.reads() {

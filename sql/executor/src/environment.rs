@@ -21,12 +21,13 @@ use crate::vector_lists::Lists;
 /// A range scan through the transaction: storage at its snapshot, overlaid with its own writes.
 #[derive(Clone)]
 pub struct ReadRequest {
-    /// Inclusive.
+    /// The first key of the range (inclusive).
     pub start: Bytes,
-    /// Exclusive.
+    /// The end of the key range (exclusive).
     pub end: Bytes,
     pub direction: Direction,
-    /// Evaluated in storage, and by the transaction on its own writes.
+    /// Only rows that pass this filter are returned. Storage evaluates it for stored rows, and the
+    /// transaction for its own uncommitted writes.
     pub filter: Option<Arc<dyn RowFilter>>,
     /// The maximum number of rows after filtering.
     pub limit: Option<u64>,
@@ -51,19 +52,19 @@ pub trait Environment: EvalContext {
 
     fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
 
-    /// As [`Environment::get`], with this statement's own writes.
+    /// Like [`Environment::get`], but also sees what the current statement has written so far.
     fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
-    /// As [`Environment::scan`], with this statement's own writes.
+    /// Like [`Environment::scan`], but also sees what the current statement has written so far.
     fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
 
-    /// Whether a read is a request to another process or node.
+    /// Whether each storage read needs a request to another process or node.
     fn reads_remotely(&self) -> bool {
         false
     }
 
-    /// A hint that [`Environment::get_latest`] will be asked for these keys, which probably do not
-    /// exist.
+    /// Hints that [`Environment::get_latest`] will soon be called for these keys, so that they can
+    /// be read ahead. The keys probably do not exist.
     fn prefetch(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
         Ok(())
     }
@@ -89,12 +90,14 @@ pub trait Environment: EvalContext {
     /// the parent of a foreign key.
     fn check(&self, check: Check) -> SqlResult<()>;
 
-    /// The transaction's locks; `None` if there are no other transactions.
+    /// The interface for taking row and table locks. `None` in an environment that has no
+    /// concurrent transactions, and so needs no locks.
     fn locks(&self) -> Option<&dyn Locks> {
         None
     }
 
-    /// Registers a commit-time check that no other transaction has inserted an entry into `gap`.
+    /// Registers a check, run at COMMIT, that no other transaction has inserted an index entry into
+    /// the key range `gap`.
     fn guard(&self, gap: Gap) -> SqlResult<()>;
 
     /// Records that rows of `relation` are written, so that each shard checks at commit that its
@@ -133,7 +136,8 @@ pub trait Environment: EvalContext {
     /// node.
     fn new_row_id(&self) -> [u8; 16];
 
-    /// Returns the centres of the approximate vector index at `position`. They never change.
+    /// Returns the cluster centres of the approximate vector index at `position` in the relation's
+    /// index list. The centres never change after the index is built.
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
         let index = codec.index(position)?;
         let class = index.vector.ok_or_else(|| internal("not a vector index"))?;
@@ -190,8 +194,8 @@ pub struct DeferredCheck {
     /// The referencing row's values of the key columns, in key order. Empty for an exclusion
     /// constraint, whose check reads the row.
     pub values: Row,
-    /// The key of one of the rows to check. `rows` says whether other rows are checked too. The
-    /// check passes if all rows to check have been deleted.
+    /// The key of one referencing row to check. `rows` says whether other rows with the same values
+    /// are checked too. The check passes if all of these rows have been deleted.
     pub row_key: Bytes,
     pub rows: CheckedRows,
     /// Set if this is a constraint trigger rather than a check.
@@ -202,12 +206,12 @@ pub struct DeferredCheck {
 /// [`DeferredCheck::values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRows {
-    /// The row at [`DeferredCheck::row_key`].
+    /// Check only the row at [`DeferredCheck::row_key`].
     One,
     /// The rows that this transaction has written.
     Written,
-    /// Every child row with these values. Used when the parent row was removed. Other transactions
-    /// can still change the keys of these rows.
+    /// Check every child row with these values, because their parent row was removed. Other
+    /// transactions can still change the keys of these child rows.
     All,
 }
 

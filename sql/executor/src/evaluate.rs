@@ -239,7 +239,8 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             collections::any_all(operand, array, function, *all, row, scope)
         }
         Expr::Array { elements, element, nested } => {
-            // An array of records keeps their field names in its element type.
+            // For an array of anonymous records, use the element type that identifies the first
+            // record's fields, so that the array keeps their names.
             let element = match elements.first() {
                 Some(first) if *element == oid::RECORD && !nested => {
                     functions::record_shapes::identifier(expression_type(first))
@@ -375,7 +376,7 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
     invoke(&call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
 }
 
-/// Calls a binary comparison function. `None` is unknown.
+/// Calls a comparison function with two arguments. Returns `None` if the result is NULL.
 pub fn call_test(
     function: &FunctionDef,
     left: Datum,

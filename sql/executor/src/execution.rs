@@ -26,9 +26,9 @@ pub struct Execution {
 }
 
 enum Source {
-    /// A query that modifies nothing.
+    /// A read-only query, whose rows are computed on demand.
     Live(Box<Node>),
-    /// A modification that has not run yet.
+    /// A data-modifying statement that has not been executed yet.
     Unrun,
     /// The RETURNING rows of a completed modification.
     Rows(Box<RowBuffer>, BufferCursor),

@@ -55,7 +55,7 @@ impl Hasher for FastHasher {
     }
 }
 
-/// Returns the hash that a [`HashKey`] has precomputed.
+/// A hasher that computes nothing: it passes through the hash that a [`HashKey`] already stores.
 #[derive(Default)]
 pub struct CarriedHasher(u64);
 
@@ -227,7 +227,8 @@ struct OrderItem {
 #[derive(Clone, Debug)]
 pub struct SortOrder {
     items: Vec<OrderItem>,
-    /// The keys are columns of the row itself; no key row is needed.
+    /// Whether all sort keys are plain columns, so that rows are compared directly and no separate
+    /// row of keys is computed.
     plain: bool,
 }
 
@@ -250,7 +251,8 @@ impl SortOrder {
         SortOrder { items, plain }
     }
 
-    /// Ascending, nulls last, over key rows of this many columns.
+    /// The order that sorts rows of `columns` key values by each value in turn, ascending with
+    /// NULLs last.
     pub fn ascending(columns: usize) -> SortOrder {
         let items = (0..columns)
             .map(|column| OrderItem { column, descending: false, nulls_first: false })
@@ -299,7 +301,8 @@ impl SortOrder {
         Ordering::Equal
     }
 
-    /// Compares rows together with the keys that [`SortOrder::keys`] made for them.
+    /// Compares two rows. Each argument is a pair of the sort keys from [`SortOrder::keys`] and the
+    /// row itself.
     pub fn compare_keyed(&self, left: (&Row, &Row), right: (&Row, &Row)) -> Ordering {
         if self.plain { self.compare(left.1, right.1) } else { self.compare(left.0, right.0) }
     }

@@ -1,13 +1,13 @@
 //! The interface through which a statement takes row and table locks.
 //!
 //! An optimistic transaction takes locks only for FOR UPDATE and FOR SHARE. A transaction in
-//! locking mode also locks the keys that it writes. Once a key is locked, the `latest` reads of
-//! [`Environment`] (`get_latest` and `scan_latest`) return its current value; other reads keep the
+//! locking mode also locks the keys that it writes. Once a key is locked, the `get_latest` and
+//! `scan_latest` methods of [`Environment`] return its current value; other reads keep the
 //! statement's snapshot.
 //!
 //! Under READ COMMITTED, a statement is retried at a later snapshot if a row that it locks has
-//! changed. The *candidates* are the rows that satisfied the statement's filter in its first run.
-//! The retry considers only these rows.
+//! changed. The *candidates* are the rows that satisfied the statement's filter in its first
+//! execution. The retry considers only these rows.
 
 use bytes::Bytes;
 use catalog::Relation;
@@ -21,7 +21,8 @@ use crate::environment::Environment;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locked {
     Current,
-    /// Not locked, because of NOWAIT or SKIP LOCKED.
+    /// The lock was not taken: another transaction holds it, and the statement says NOWAIT or SKIP
+    /// LOCKED.
     Busy,
     /// A row has changed since the snapshot. The statement should only lock its remaining rows and
     /// then fail with [`outdated`], after which it is retried at a later snapshot.
@@ -58,12 +59,13 @@ pub trait Locks {
     /// the statement.
     fn note_entry_read(&self, key: &Bytes);
 
-    /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may
-    /// now differ.
+    /// Under READ COMMITTED, makes `get_latest` and `scan_latest` see all commits so far. Returns
+    /// whether these reads may now give different results than before.
     fn refresh_latest(&self) -> SqlResult<bool>;
 
-    /// Waits for transactions that are inserting or deleting a unique key, and returns its value.
-    /// An absent key stays locked.
+    /// Looks up a unique key for an insert, after waiting for transactions that are inserting or
+    /// deleting that key. Returns the key's value if it exists. If it does not, the key stays
+    /// locked by this transaction.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
     /// Runs `search`, which writes nothing. If it returns true, the locks that it took are
@@ -73,21 +75,23 @@ pub trait Locks {
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
 
-    /// Whether the row at `key` is a candidate: it satisfied the statement's filter in the first
-    /// run. Always true during the first run.
+    /// Whether the statement may change the row at `key`. In the statement's first execution this
+    /// is always true. In a READ COMMITTED retry, it is true only if the row satisfied the
+    /// statement's filter in the first execution.
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
 
-    /// Records that an update changed a row's key to `key`. If another transaction retries a
-    /// statement, it then still treats the row as a candidate, although its first run did not see
-    /// this key.
+    /// Records that an update changed a row's key to `key`. If another transaction's statement
+    /// matched the row under its old key and is retried under READ COMMITTED, the retry then still
+    /// considers the row under the new key.
     fn note_new_key(&self, key: &Bytes);
 
-    /// Marks that [`Locks::is_candidate`] has been called for every qualifying row. Without this
-    /// call, the retry considers all rows.
+    /// Signals that [`Locks::is_candidate`] has been called for every row that satisfies the
+    /// statement's filter. Without this call, a retry of the statement considers all rows instead
+    /// of only those.
     fn end_candidates(&self);
 
-    /// Whether the statement will be retried and the current run is still collecting the candidate
-    /// rows for that retry.
+    /// Whether the statement will be retried, and its current execution must still record which
+    /// rows satisfy its filter, for use by that retry.
     fn awaits_candidates(&self) -> bool;
 }
 
@@ -96,7 +100,8 @@ pub fn for_writes(env: &dyn Environment) -> Option<&dyn Locks> {
     env.locks().filter(|locks| locks.locks_writes())
 }
 
-/// As [`Locks::lock_keys`], for one key.
+/// Locks one key if the transaction is in locking mode. Returns `true` if the caller must read the
+/// key again; see [`Locks::lock_keys`].
 pub fn lock_key(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<bool> {
     for_writes(env).map_or(Ok(false), |locks| locks.lock_keys(std::slice::from_ref(key), mode))
 }
@@ -112,7 +117,8 @@ pub fn note_new_key(env: &dyn Environment, key: &Bytes) {
     }
 }
 
-/// Looks up a unique key that is about to be inserted, and reserves it in locking mode.
+/// Looks up a unique key that is about to be inserted. In locking mode, also reserves the key for
+/// this transaction.
 pub fn find_unique(
     env: &dyn Environment,
     key: &Bytes,

@@ -27,7 +27,7 @@ const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 pub struct MemoryAccount {
     used: AtomicUsize,
     budget: usize,
-    /// The total size of the spills that [`OPERATOR_BYTES`] has forced.
+    /// The total size of the spills that the test-only limit [`OPERATOR_BYTES`] has forced.
     forced_spill_bytes: AtomicUsize,
 }
 
@@ -90,8 +90,8 @@ impl Reservation {
         self.lacks_memory() || self.is_forced_to_spill()
     }
 
-    /// Whether this operator is above `OPERATOR_BYTES` and must spill, which happens only under the
-    /// test setting `QUORATE_TINY_THRESHOLDS`. That limit grows with each forced spill.
+    /// Whether this operator exceeds `OPERATOR_BYTES` and must therefore spill. This happens only
+    /// under the test setting `QUORATE_TINY_THRESHOLDS`. Each forced spill raises the limit.
     pub fn is_forced_to_spill(&self) -> bool {
         let is_forced = self.bytes > self.account.operator_bytes();
         if is_forced {
@@ -120,7 +120,7 @@ impl Reservation {
         self.account.budget
     }
 
-    /// The most that this operator could hold without spilling.
+    /// The most memory, in bytes, that this operator could use without spilling.
     pub fn spill_limit(&self) -> usize {
         self.account.budget.min(self.account.operator_bytes())
     }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reservation_releases_bytes_on_drop() {
+    fn memory_reservation_releases_bytes_on_drop() {
         let account = MemoryAccount::new(100_000);
         let mut first = Reservation::new(&account);
         first.grow(60_000);

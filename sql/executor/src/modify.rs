@@ -141,8 +141,8 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    /// Whether a WITH query, run while SET was evaluated, has already changed the row. The first
-    /// change wins.
+    /// Whether a data-modifying WITH query, which ran while the SET expressions were evaluated, has
+    /// already changed the row. The row then keeps that first change.
     fn changed_by_cte(&self, key: &[u8]) -> bool {
         self.context.statement().ctes.iter().any(|cte| cte.modifies)
             && self.context.env().written_by_statement(key)
@@ -189,6 +189,7 @@ impl<'a> Modification<'a> {
         self.context.events.borrow().triggers.group_count()
     }
 
+    /// Makes the AFTER triggers of the statement's WITH queries fire before the statement's own.
     /// See [`triggers::TriggerQueue::move_behind_ctes`].
     fn move_behind_ctes(&self, first: usize, own: usize) {
         self.context.events.borrow_mut().triggers.move_behind_ctes(first, own);
@@ -205,7 +206,8 @@ impl<'a> Modification<'a> {
         };
         let first = self.group_count();
         if !updated.is_empty() {
-            // AFTER UPDATE statement triggers fire before AFTER INSERT statement triggers.
+            // Register the UPDATE event first, because AFTER UPDATE statement triggers must fire
+            // before AFTER INSERT statement triggers.
             writer.register_statement(Event::Update, &updated);
         }
         writer.begin_statement(Event::Insert, &[])?;
@@ -276,8 +278,8 @@ impl<'a> Modification<'a> {
                 if let Some(returning) = &insert.returning {
                     let width = row.len();
                     self.add_system_columns(returning, &mut row, &writers, &key)?;
-                    // As in PostgreSQL, `xmax = 0` distinguishes an upsert's inserted rows from its
-                    // updated ones.
+                    // Give a row that ON CONFLICT updated a nonzero `xmax`. As in PostgreSQL,
+                    // clients test `xmax = 0` to tell inserted rows from updated ones.
                     if is_update && let [_, _, xmin, xmax] = &mut row[width..] {
                         xmax.clone_from(xmin);
                     }

@@ -284,7 +284,8 @@ impl Node {
                 state.expect_rows(inputs, rows)
             }
             (State::LockRows(state), Operator::LockRows { input, .. }) => {
-                // Allow for rows that other transactions have locked.
+                // Expect a few extra input rows, because rows that other transactions have locked
+                // may be skipped.
                 state.input().expect_rows(input, rows.saturating_add(3))
             }
             // Other operators ignore the hint.
@@ -364,7 +365,7 @@ impl Node {
     }
 }
 
-/// A node read row by row.
+/// Wraps a node so that its batches can be read one row at a time.
 pub(crate) struct Input {
     pub node: Node,
     rows: std::vec::IntoIter<Row>,

@@ -14,10 +14,11 @@ use crate::environment::ReadRequest;
 use crate::evaluate::{Scope, evaluate};
 use crate::rows::{IndexCodec, RowCodec};
 
-/// A skip scan that finds more values than this reads all entries instead.
+/// The maximum number of distinct values of the leading index column that a skip scan enumerates.
+/// If there are more, the scan reads all index entries instead.
 const SKIPPED_VALUES_MAX: Threshold = Threshold::new(4096, 1..=4);
 
-/// Keys to read.
+/// One key or a range of keys for a scan to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyRange {
     /// A single complete key.
@@ -34,13 +35,15 @@ impl KeyRange {
     }
 }
 
-/// All keys of an index (or of the rows).
+/// The key range of all entries of the index with this id. For the primary index, these are the
+/// table's rows.
 pub fn whole(codec: &RowCodec, number: u16) -> KeyRange {
     let start = prefix(codec.relation().table_id, number);
     KeyRange::Range { start: Bytes::copy_from_slice(&start), end: after(&start) }
 }
 
-/// Returns the first key after all keys that start with `prefix`. A table prefix always has one.
+/// Returns the first key after all keys that start with `prefix`. Such a key always exists if
+/// `prefix` begins with a table prefix.
 fn after(prefix: &[u8]) -> Bytes {
     prefix_end(prefix).map_or_else(|| Bytes::from_static(&[0xFF; 32]), Bytes::from)
 }
@@ -70,7 +73,7 @@ pub fn scan_ranges(
             Datum::Bytea(key) if key.starts_with(&codec.row_prefix()) => {
                 Some(KeyRange::Point(Bytes::copy_from_slice(key)))
             }
-            // NULL, or the key of a row in another table or partition.
+            // Skip a value that is NULL or is the key of a row in another table or partition.
             _ => None,
         });
         return Ok(disjoint(points.collect()));
@@ -156,7 +159,8 @@ fn disjoint(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     result
 }
 
-/// Appends the keys that one range of conditions selects; nothing if a value is NULL.
+/// Evaluates the conditions of `range` and appends the key ranges that they select to `out`.
+/// Appends nothing if a compared value is NULL.
 fn index_range(
     range: &IndexRange,
     codec: &RowCodec,

@@ -1,8 +1,8 @@
 //! `xmin`: a number that changes whenever another transaction writes the row.
 //!
-//! A transaction stamps the rows that it writes. The stamp is no transaction id, and has no order.
-//! Rows without a stamp, and rows with delta counters, which storage changes in place, use a hash
-//! of their bytes.
+//! A transaction stores a 32-bit stamp in each row that it writes, and `xmin` reports that stamp.
+//! The stamp is not a transaction id, and stamps are not ordered. For rows without a stamp, and for
+//! rows with delta columns, which storage changes in place, `xmin` is a hash of the row's bytes.
 
 use bytes::Bytes;
 use encoding::RowView;
@@ -12,7 +12,8 @@ use types::{Datum, SqlResult};
 use crate::environment::Environment;
 use crate::rows::RowCodec;
 
-/// The stamp of the current transaction.
+/// The version stamp that the current transaction stores in the rows it writes, and that `xmin`
+/// reports.
 pub fn stamp(env: &dyn Environment) -> u32 {
     transaction_stamp(env)
 }

@@ -31,23 +31,24 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 use crate::context::internal;
 use crate::vector_lists::{Lists, list_prefix};
 
-/// The length of the terminator of a byte string in a key.
+/// The number of bytes that the key encoding appends to mark the end of a byte string.
 const TERMINATOR_BYTES: usize = 2;
-/// The largest key, summed over its columns: PostgreSQL's largest B-tree entry.
+/// The maximum size of an index key, summed over its columns. It equals the size of PostgreSQL's
+/// largest B-tree entry.
 pub const MAXIMUM_KEY_BYTES: usize = 2_704;
 pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
 pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
 /// The size of the per-thread codec cache, which saves prepared statements from rebuilding codecs.
 const CACHED_CODECS: Threshold = Threshold::new(32, 1..=4);
 
-/// The layout of one index.
+/// The key and value encoding of one index's entries.
 #[derive(Clone, Debug)]
 pub struct IndexCodec {
     pub number: u16,
     pub columns: Vec<KeyColumn>,
-    /// Per key column its position in the row; `None` is an expression.
+    /// For each key column of the index, its position in the table's row; `None` for an expression.
     pub attributes: Vec<Option<usize>>,
-    /// Positions in the row.
+    /// The positions of the INCLUDE columns in the table's row.
     pub include: Vec<usize>,
     include_types: Vec<Oid>,
     pub unique: bool,
@@ -64,7 +65,8 @@ pub struct IndexCodec {
 pub struct IndexEntry {
     pub key: Bytes,
     pub value: Bytes,
-    /// The key has no row suffix, so another row with the same key is a duplicate.
+    /// Whether the entry must be unique. Its key then does not include the row's key, so another
+    /// row that produces the same entry key is a duplicate.
     pub exclusive: bool,
 }
 
@@ -128,7 +130,7 @@ impl RowCodec {
         &self.types
     }
 
-    /// By position in `relation.indexes`.
+    /// Returns the codec of the index at `position` in `relation.indexes`.
     pub fn index(&self, position: usize) -> SqlResult<&IndexCodec> {
         self.indexes.get(position).ok_or_else(|| internal("the plan refers to a missing index"))
     }
@@ -202,7 +204,8 @@ impl RowCodec {
     }
 
     fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
-        // Allow for the header, the offsets and the stamp.
+        // Start the size estimate with room for the row header, the column offsets and the `xmin`
+        // version stamp.
         let mut expected_bytes = 12 + 3 * row.len();
         for value in row {
             check_nesting(value)?;
@@ -215,7 +218,8 @@ impl RowCodec {
                 ));
             }
         }
-        // The estimate can be several times too high for an array.
+        // Cap the initial allocation, because `expected_bytes` can be several times too high for an
+        // array.
         let mut bytes = Vec::with_capacity(expected_bytes.min(1 << 10));
         encode_row(row, &self.types, &mut bytes)?;
         if bytes.len() > MAXIMUM_ROW_BYTES {
@@ -391,7 +395,8 @@ impl RowCodec {
 }
 
 impl IndexCodec {
-    /// Whether an entry with these values must be unique.
+    /// Whether no other row may have an entry with these values: the index is unique, and no NULL
+    /// exempts the entry.
     pub fn is_exclusive(&self, values: &[Datum]) -> bool {
         self.unique && (self.nulls_not_distinct || !values.iter().any(Datum::is_null))
     }
@@ -429,7 +434,8 @@ fn index_codec(relation: &Relation, index: &Index) -> IndexCodec {
     }
 }
 
-/// Encodes the part of an inverted entry's key between the index prefix and the row suffix.
+/// Encodes the middle part of a key in an inverted index: the column's position and the indexed
+/// value `entry`. The index prefix goes before this part, and the row's key after it.
 pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     let column = u8::try_from(column).map_err(|_| internal("an index has too many columns"))?;
     let mut bytes = Vec::with_capacity(entry.len() + 4);
@@ -459,14 +465,16 @@ pub fn suffix_of(row_key: &[u8]) -> SqlResult<&[u8]> {
     row_key.get(PREFIX_BYTES..).ok_or_else(|| internal("a row key is shorter than its prefix"))
 }
 
-/// Splits an entry's value into the row's suffix and the INCLUDE columns.
+/// Splits the value of an index entry into the key of the indexed row (without its table prefix)
+/// and the INCLUDE columns.
 pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
     let corrupt = || SqlError::new(sqlstate::INDEX_CORRUPTED, "index entry is truncated");
     let (length, rest) = value.split_first_chunk::<2>().ok_or_else(corrupt)?;
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(corrupt)
 }
 
-/// The key of an index entry that is not unique, without its row's key.
+/// Returns the key of a non-unique index entry without the row key at its end. What remains is the
+/// index prefix and the indexed values.
 pub fn indexed_part(key: &Bytes, value: &[u8]) -> SqlResult<Bytes> {
     Ok(key.slice(..key.len().saturating_sub(split_entry(value)?.0.len())))
 }

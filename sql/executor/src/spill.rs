@@ -198,7 +198,8 @@ impl RowBuffer {
         Ok(())
     }
 
-    /// Up to `limit` rows; `None` at the end.
+    /// Reads up to `limit` rows at `cursor` and advances it. Returns `None` at the end of the
+    /// buffer.
     pub fn read(&self, cursor: &mut BufferCursor, limit: usize) -> SqlResult<Option<Vec<Row>>> {
         if cursor.index < self.memory.len() {
             let end = (cursor.index + limit).min(self.memory.len());

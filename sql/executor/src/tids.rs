@@ -1,8 +1,9 @@
-//! Resolves the `ctid` handles that clients send back to row keys (see [`types::tid`]).
+//! Translates a `ctid` value that a client passes in a statement to the key of the row that it
+//! identifies (see [`types::tid`]).
 //!
-//! A handle that this session has been sent for exactly one row resolves directly to that row's
-//! key. Any other handle is searched for among the keys of the statement's tables. It is an error
-//! if two rows have the same handle.
+//! If this session has returned the `ctid` for exactly one row, it resolves directly to that row's
+//! key. Otherwise the keys of the statement's tables are searched for it. It is an error if two
+//! rows have the same `ctid`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,10 +18,12 @@ use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::node::BATCH_ROWS;
 
-/// After this many searches of a table in one statement, the next search caches all of its handles.
+/// The number of times that one statement searches a table for specific `ctid` values. The next
+/// search caches the `ctid` of every row instead.
 const SELECTIVE_SEARCHES: usize = 3;
 
-/// The row keys that a statement has found for the handles of one table.
+/// A per-statement cache for one table, which maps `ctid` values to the keys of the rows that have
+/// them.
 #[derive(Default)]
 pub struct TableHandles {
     keys: BTreeMap<u64, Vec<Arc<[u8]>>>,
@@ -70,7 +73,7 @@ impl TableHandles {
     }
 }
 
-/// Computes [`planner::intrinsics::RESOLVE_TID`].
+/// Implements [`planner::intrinsics::RESOLVE_TID`], which translates `ctid` values to row keys.
 pub fn resolve(arguments: &[Datum], context: Option<&Context>) -> SqlResult<Datum> {
     let [value, Datum::Bool(must_exist), tables @ ..] = arguments else {
         return Err(internal("resolve_tid has the wrong arguments"));

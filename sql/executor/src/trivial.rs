@@ -60,7 +60,8 @@ pub(crate) fn point_select(
     Ok(Some(rows))
 }
 
-/// Matches a scan with only equality conditions on a key, under an optional projection.
+/// Recognizes the plan of a point lookup: a scan with only equality conditions on a key, optionally
+/// under a projection. Returns the scan and the projection's expressions.
 fn point_plan(statement: &Statement) -> Option<(&Scan, Option<&[Expr]>)> {
     if statement.kind != StatementKind::Select || !statement.ctes.is_empty() {
         return None;

@@ -31,34 +31,36 @@ const CENTRE: u8 = 0;
 const ENTRY: u8 = 1;
 /// The maximum number of k-means iterations. The centres move little after that.
 const ROUNDS: usize = 10;
-/// Rows of the sample for each list.
+/// The number of rows to sample for training, per list of the vector index.
 pub const SAMPLE_PER_LIST: usize = 30;
-/// The limits on the sample's row count and total size.
+/// The maximum row count and total size of the sample from which a vector index trains its centres.
 pub const SAMPLE_ROWS_MAX: usize = 20_000;
 pub const SAMPLE_BYTES_MAX: usize = 64 << 20;
 const READ_ROWS: usize = 256;
 
-/// The centres of an index.
+/// The cluster centres of a vector index. Each centre has a list of the rows whose vectors are
+/// nearest to it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lists {
     class: VectorClass,
     dimensions: usize,
-    /// The centres, concatenated, in the form that [`VectorClass::prepared`] returns.
+    /// The centre vectors of all lists, concatenated. Each is in the form that
+    /// [`VectorClass::prepared`] returns.
     centres: Vec<f32>,
 }
 
 impl Lists {
-    /// No centres: one list.
+    /// The lists of an untrained index: there are no centres, so all entries are in list 0.
     pub fn one(class: VectorClass) -> Lists {
         Lists { class, dimensions: 0, centres: Vec::new() }
     }
 
-    /// How many lists there are; at least one.
+    /// The number of lists in the vector index. An index without centres has one list.
     pub fn count(&self) -> usize {
         self.centres().len().max(1)
     }
 
-    /// Whether it has no centres, so that all entries are written to list 0.
+    /// Whether the index has no cluster centres. All its entries are then written to list 0.
     pub fn is_untrained(&self) -> bool {
         self.centres.is_empty()
     }
@@ -72,7 +74,8 @@ impl Lists {
         self.centres.chunks_exact(self.dimensions.max(1))
     }
 
-    /// Returns the list for a vector; `None` if the vector is not indexed.
+    /// Returns the number of the index list that stores `vector`, which is the list with the
+    /// nearest centre. Returns `None` if the vector gets no index entry.
     pub fn list_of(&self, vector: &[f32]) -> Option<u32> {
         let prepared = self.class.prepared(vector)?;
         if prepared.len() != self.dimensions {
@@ -82,7 +85,8 @@ impl Lists {
             .map(|found| found.0 as u32)
     }
 
-    /// All lists, the nearest first.
+    /// The numbers of all index lists, ordered by the distance of their centres from `vector`,
+    /// nearest first.
     pub fn by_distance(&self, vector: &[f32]) -> Vec<u32> {
         let prepared = self.class.prepared(vector).unwrap_or_else(|| vector.to_vec());
         if prepared.len() != self.dimensions {
@@ -142,7 +146,7 @@ impl Lists {
         Ok(Lists { class, dimensions, centres: centres.concat() })
     }
 
-    /// Keys and values of the centres of the index with this prefix.
+    /// Encodes the centres as key-value pairs for storage. `index` is the index's key prefix.
     pub fn rows(&self, index: &[u8]) -> Vec<(Bytes, Bytes)> {
         let value = |centre: &[f32]| -> Bytes {
             centre.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>().into()
@@ -195,17 +199,17 @@ impl Lists {
     }
 }
 
-/// The key prefix of a list's entries.
+/// The key prefix of the entries in one list of a vector index.
 pub fn list_prefix(index: &[u8], list: u32) -> Bytes {
     key(index, ENTRY, list)
 }
 
-/// The half-open key range of a list's entries.
+/// The half-open key range of the entries in one list of a vector index.
 pub fn list_range(index: &[u8], list: u32) -> (Bytes, Bytes) {
     range_of(list_prefix(index, list))
 }
 
-/// The range of the entries of all lists.
+/// The key range that covers the entries of all lists of a vector index.
 pub fn entry_range(index: &[u8]) -> (Bytes, Bytes) {
     range_of([index, &[ENTRY]].concat().into())
 }
@@ -254,7 +258,7 @@ fn first_centres(
         check()?;
         let total: f64 = distances.iter().sum();
         if total <= 0.0 || !total.is_finite() {
-            // The sample has fewer distinct vectors than lists.
+            // The sample has fewer distinct vectors than the requested number of centres.
             break;
         }
         let mut left = random.unit() * total;
@@ -288,7 +292,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// At least 0 and below 1.
+    /// Returns a random number that is at least 0 and below 1.
     fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -351,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn training_separates_distant_clusters() {
+    fn vector_index_training_separates_distant_clusters() {
         let (lists, sample) = trained(VectorClass::Euclidean, 3);
         assert_eq!(lists.count(), 3);
         let found: Vec<u32> = sample.iter().filter_map(|vector| lists.list_of(vector)).collect();
@@ -363,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn vector_is_assigned_to_nearest_list() {
+    fn vector_index_assigns_vector_to_list_of_nearest_centre() {
         for class in ["vector_l2_ops", "vector_cosine_ops", "vector_l1_ops"] {
             let class = VectorClass::named(class).expect("a class");
             let (lists, sample) = trained(class, 7);
@@ -378,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn centres_are_deterministic_and_round_trip() {
+    fn vector_index_centres_are_deterministic_and_round_trip() {
         let (lists, _) = trained(VectorClass::Cosine, 5);
         assert_eq!(lists, trained(VectorClass::Cosine, 5).0);
         let rows = lists.rows(&INDEX);
@@ -412,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn list_count_is_bounded_by_distinct_vectors() {
+    fn vector_index_has_no_more_lists_than_distinct_vectors() {
         let class = VectorClass::Euclidean;
         let train =
             |sample: &[Vec<f32>]| Lists::train(class, sample, 100, 1, &|| Ok(())).expect("trained");
@@ -424,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn reservoir_samples_the_whole_stream() {
+    fn reservoir_sampling_draws_from_the_whole_stream() {
         let mut reservoir = Reservoir::new(100, 1);
         for number in 0..10_000_u16 {
             reservoir.offer(&[f32::from(number)]);

@@ -23,7 +23,8 @@ fn keep_best(kept: &mut Vec<usize>, score: impl Fn(usize) -> usize) {
     kept.retain(|&index| score(index) == best);
 }
 
-/// The one candidate to call, or `None` if the choice is not unique.
+/// Overload resolution: chooses the best of the candidates whose positions are in `kept`, for the
+/// argument types `given`. Returns `None` if the choice is ambiguous.
 pub fn select(
     types: &dyn TypeCatalog,
     given: &[Oid],
@@ -76,9 +77,11 @@ pub fn select(
     fitting.next().is_none().then_some(only)
 }
 
-/// Chooses a category for each unknown literal (strings win, otherwise all candidates must agree)
-/// and keeps the candidates that have it, preferred types first. `None` if a category cannot be
-/// chosen or nothing would be left.
+/// Narrows the candidates by the arguments that are untyped literals. For each such argument it
+/// chooses a type category: the string category if any candidate accepts it, and otherwise the
+/// category on which all candidates agree. It keeps the candidates that take this category, and
+/// among them those with its preferred type. Returns `None` if no category can be chosen or no
+/// candidate would remain.
 fn by_category_of_unknowns(
     types: &dyn TypeCatalog,
     bases: &[Oid],

@@ -34,7 +34,8 @@ use crate::definition::{AggregateDef, FunctionBody, FunctionDef, FunctionKind, V
 
 pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
-/// Byte order with the case and character classes of Unicode.
+/// The OID of the collation `C.utf8`, which sorts by bytes but uses Unicode's case mappings and
+/// character classes.
 const C_UTF8: Oid = 12_341;
 /// The OID of `unicode`, the SQL standard's name for the root locale.
 pub const UNICODE: Oid = 963;
@@ -239,7 +240,8 @@ const fn extreme(oid: Oid, name: &'static str, body: &'static AggregateDef) -> F
     function
 }
 
-// Queries cannot call these functions by name. Their OIDs are unused by PostgreSQL and by `tables`.
+// The functions below are internal: queries cannot call them by name. Their OIDs are used neither
+// by PostgreSQL nor by the built-in functions in `tables`.
 
 /// Returns the sort key for (string, locale).
 pub static KEY: FunctionDef = internal(
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_key_order_depends_on_locale() {
+    fn collation_sort_key_order_depends_on_locale() {
         let words = ["Zebra", "ähnlich", "Apfel", "zoo", "o", "ö"];
         assert_eq!(sorted("de", &words), ["ähnlich", "Apfel", "o", "ö", "Zebra", "zoo"]);
         assert_eq!(sorted("sv", &words), ["Apfel", "o", "Zebra", "zoo", "ähnlich", "ö"]);

@@ -1,13 +1,13 @@
-//! Brings committed changes of roles, owners, grants and policies into the catalog of an open
-//! transaction.
+//! Merges other transactions' committed changes of roles, owners, grants and policies into the
+//! catalog of an open transaction.
 //!
-//! The transaction keeps the definitions of its snapshot and its own changes. So this is a
-//! three-way merge of its catalog (`own`), the committed catalog that it last merged (`base`) and
-//! the newest one (`now`).
+//! The transaction must keep the definitions of its snapshot and its own changes. The merge
+//! therefore has three inputs: the transaction's catalog (`own`), the committed catalog that it
+//! last merged (`base`), and the newest committed catalog (`now`).
 //!
-//! A merged descriptor is never stored: another transaction wrote it after the snapshot, so a
-//! commit that also writes it is rejected. A dropped object keeps the privileges that the
-//! transaction saw last.
+//! A merged descriptor never reaches storage. Another transaction wrote that descriptor after the
+//! snapshot, so a commit that also writes it is rejected as a conflict. An object that was dropped
+//! in the meantime keeps the privileges that the transaction last saw.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ impl Catalog {
         catalog
     }
 
-    /// The catalog of an open transaction, with the access changes up to the committed catalog
-    /// `now`.
+    /// Returns this open transaction's catalog, updated with the changes of roles, owners, grants
+    /// and policies that have been committed up to the catalog `now`.
     pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
         let base = self.present_access.committed.as_deref().unwrap_or(self);
         let mut access = self.present_access.clone();
@@ -135,7 +135,8 @@ impl Merge<'_> {
         let oids: BTreeSet<Oid> = base.roles().chain(now.roles()).map(|role| role.oid).collect();
         let mut merged = Vec::new();
         for oid in oids.into_iter().filter(|oid| base.role(*oid) != now.role(*oid)) {
-            // All removals come first, because a name may have moved from one role to another.
+            // Remove the old role now and store its merged version only after all removals, because
+            // a name may have moved from one role to another.
             self.changes.push(DescriptorChange::Remove(oid));
             match (own.role(oid), base.role(oid), now.role(oid)) {
                 (Some(own), Some(base), Some(now)) => merged.push(self.role(own, base, now)),
@@ -298,8 +299,9 @@ impl Merge<'_> {
         }
     }
 
-    /// Whether the conditions of a committed policy mean the same under the transaction's
-    /// definitions.
+    /// Whether a policy that another transaction committed can be applied in this transaction. The
+    /// tables, columns and routines that its conditions use must be the same in this transaction's
+    /// catalog as in the newest committed one.
     fn can_apply(&self, policy: &Policy) -> bool {
         let is_current = |oid: &Oid| !self.access.superseded.contains(oid);
         let has_column = |(table, number): &(Oid, i16)| {

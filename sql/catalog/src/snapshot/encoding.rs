@@ -10,13 +10,14 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// The number of zero bytes that pad a descriptor from an older release before it is decoded. Must
-/// be at least the total encoded size of the default values of all fields ever appended to a
-/// descriptor.
+/// The number of zero bytes appended to a descriptor from an older release before it is decoded, so
+/// that the fields that it lacks decode as their defaults. It must be at least the total encoded
+/// size of the defaults of all fields ever appended to a descriptor.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {
-    /// The descriptor's keys in the name table. Two descriptors with the same name conflict there.
+    /// The keys under which this descriptor's names are stored in the system table of names. Two
+    /// transactions that create objects of the same name write the same key, and so conflict.
     pub fn name_keys(&self) -> Vec<Bytes> {
         let key = name_key;
         match self {
@@ -78,8 +79,9 @@ impl Descriptor {
         Bytes::from(bytes)
     }
 
-    /// `None` unless this binary understands all of the bytes. A descriptor from an earlier version
-    /// ends before the fields that were added since, which are decoded from zeros.
+    /// Decodes a stored descriptor. Returns `None` if this binary does not understand all of its
+    /// bytes. A descriptor from an earlier release lacks the fields that were appended since; they
+    /// are decoded as if their bytes were zero.
     pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
         let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
         extra.iter().all(|byte| *byte == 0).then_some(descriptor)
@@ -106,7 +108,8 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
     [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
-/// The key of a descriptor that is shared or in `postgres`; see [`crate::databases`].
+/// The storage key of a descriptor that is shared by all databases or belongs to the database
+/// `postgres`; see [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {
     let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
     key.push(crate::databases::OF_CLUSTER);

@@ -19,7 +19,8 @@ use super::{BOOTSTRAP_DATABASE, Catalog};
 use crate::databases::{cluster_descriptors, key_in, own_rows};
 use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 
-/// The objects whose descriptors a catalog could not read, or not in full.
+/// The objects whose stored descriptors this catalog could not decode (`unreadable`), or that have
+/// extra fields from a newer release (`newer`).
 #[derive(Default)]
 pub(super) struct Gaps {
     newer: BTreeSet<Oid>,
@@ -41,12 +42,14 @@ fn newer(oid: Oid) -> SqlError {
         .hint("Upgrade this node to change or copy it.")
 }
 
-/// Descriptor keys and the values of name keys both end in an OID.
+/// Reads the OID in the last four bytes of a descriptor's key, or of the value stored under a name
+/// key.
 fn trailing_oid(bytes: &[u8]) -> Oid {
     bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
 }
 
-/// The objects without which a relation would return wrong rows or skip a check.
+/// The objects that a relation cannot be used without. If one of them were unreadable, statements
+/// on the relation would return wrong rows or skip a check.
 fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
     let parents = relation.constraints.iter().filter_map(|constraint| {
         let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
@@ -247,8 +250,8 @@ mod tests {
         Descriptor::Relation(Box::new(Relation { partitions, ..table(oid, name, Vec::new()) }))
     }
 
-    /// The catalogs of `postgres` and of another database, after `change` to the bytes of one
-    /// object.
+    /// Loads the catalogs of `postgres` and of another database, after applying `change` to the
+    /// stored descriptor of the object `changed`.
     fn catalogs(changed: Oid, change: fn(&mut Vec<u8>)) -> [Catalog; 2] {
         let [other, _] = templates();
         [BOOTSTRAP_DATABASE, other.oid].map(|database| {
@@ -289,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn refresh_applies_swapped_names_creates_and_drops() {
+    fn catalog_refresh_applies_swapped_table_names_creates_and_drops() {
         let rows = |tables: &[(Oid, &str)]| -> Vec<StoredRow> {
             let row = |(oid, name): &(Oid, &str)| StoredRow {
                 key: crate::descriptor_key(*oid),

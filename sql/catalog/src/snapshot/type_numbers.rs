@@ -5,12 +5,14 @@ use types::oid::STORED_AS;
 use crate::descriptor::Descriptor;
 use crate::renumber::renumbered;
 
-/// Swaps the client-visible OID and the stored number of each type in `STORED_AS`. The same swap
-/// converts a descriptor in either direction. Returns `None` if the descriptor is shared, or if
-/// `encoded`, its serialized form, contains none of these numbers.
+/// Some types are stored under a number other than the OID that clients see (`STORED_AS`). This
+/// function swaps the two numbers throughout a descriptor, which converts it in either direction.
+/// Returns `None` if the descriptor is shared by all databases, or if `encoded`, its serialized
+/// form, contains none of these numbers.
 pub(super) fn swapped(descriptor: &Descriptor, encoded: &[u8]) -> Option<Descriptor> {
     let swaps = || STORED_AS.into_iter().flat_map(|(oid, stored)| [(oid, stored), (stored, oid)]);
-    // Cheap pre-check on the bytes: postcard encodes each of these numbers as a two-byte varint.
+    // Search the encoded bytes first, to avoid renumbering most descriptors. Postcard encodes each
+    // of the type OIDs to swap as a two-byte varint.
     let is_swapped = |pair: &[u8]| {
         pair[0] > 0x7F && swaps().any(|(oid, _)| pair == [oid as u8 | 0x80, (oid >> 7) as u8])
     };

@@ -11,7 +11,8 @@ use crate::{DdlEffects, FieldSources, RowWork};
 /// Whether a schema change reads or rewrites the table's existing rows.
 #[derive(Clone, Copy)]
 pub(crate) enum Rows {
-    /// The change is valid only if no concurrent transaction has written the table.
+    /// The change reads or rewrites existing rows, so it conflicts with concurrent writers of the
+    /// table.
     Affected,
     Unaffected,
 }
@@ -22,7 +23,8 @@ impl Rows {
     }
 }
 
-/// The command tag, notices, schema uses and work on rows that a statement has recorded so far.
+/// What a DDL statement has recorded so far besides its descriptor changes: the command tag,
+/// notices, the tables whose schema it changes or relies on, and the work to do on rows.
 #[derive(Default)]
 pub(crate) struct EffectLog {
     tag: String,
@@ -55,8 +57,8 @@ impl EffectLog {
         self.named_tables.push(table);
     }
 
-    /// Records that the relation's definition changes. `Rows::Affected` overrides
-    /// `Rows::Unaffected`.
+    /// Records that the statement changes the relation's definition. If this is called with both
+    /// values of `rows` for one relation, `Rows::Affected` takes precedence.
     pub fn record_schema_change(&mut self, relation: Oid, rows: Rows) {
         let table = TableId(relation);
         if self.schema_uses.contains(&SchemaUse::DefinitionAndRows(table)) {
@@ -131,8 +133,8 @@ impl EffectLog {
         }
     }
 
-    /// Returns the statement's effects. In `locks`, only the `named` list is filled in; the caller
-    /// derives the lock modes and dependencies.
+    /// Returns the statement's effects. Of `DdlEffects::locks`, only the list of tables that the
+    /// statement names is filled in; the caller adds the lock modes and dependencies.
     pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> DdlEffects {
         let EffectLog { tag, notices, schema_uses, named_tables, mut work } = self;
         // A validation may read any index or partition that the statement fills, so validations run

@@ -21,7 +21,7 @@ pub(crate) struct Scope<'a> {
     references: RefCell<BTreeSet<Oid>>,
 }
 
-/// The schema whose elements CREATE SCHEMA is running.
+/// The schema that CREATE SCHEMA has just created, while the statements nested in it are running.
 #[derive(Clone, Copy)]
 pub(super) struct NewSchema {
     pub oid: Oid,
@@ -44,7 +44,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The session. Its own catalog does not have the statement's changes.
+    /// The session's environment. Its catalog does not include the changes of the current
+    /// statement.
     pub fn environment(&self) -> &'a dyn DdlEnvironment {
         self.environment
     }

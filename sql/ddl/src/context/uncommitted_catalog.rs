@@ -12,7 +12,8 @@ pub(super) struct UncommittedCatalog {
     current: Catalog,
     /// The last change of each object, in the order in which they were made.
     changes: Vec<DescriptorChange>,
-    /// Computed from `current` on first use.
+    /// The index from each object to the stored definitions that reference it. It is computed from
+    /// `current` on first use.
     usage_index: OnceCell<UsageIndex>,
 }
 

@@ -1,7 +1,8 @@
-//! Changes to one access control list.
+//! Applies GRANT and REVOKE to one access control list (ACL).
 //!
-//! A list has one entry per grantee and grantor. REVOKE removes only the grantor's own entry, and
-//! the grants that the grantee made with a grant option that it loses.
+//! An ACL has one entry per pair of grantee and grantor. REVOKE removes only the entry that the
+//! revoking role granted. If the grantee thereby loses a grant option, the grants that it made with
+//! that option are removed too.
 
 use catalog::Grant;
 use catalog::privileges::{granted, has_privileges_of, reachable_roles};
@@ -22,7 +23,7 @@ pub(crate) fn dependent_privileges() -> SqlError {
         .hint("Use CASCADE to revoke them too.")
 }
 
-/// The object that a list protects.
+/// The object to which an access control list (ACL) applies.
 #[derive(Clone, Copy)]
 pub struct AclObject<'a> {
     pub kind: &'a str,

@@ -33,8 +33,8 @@ fn require_addable(table: &Relation, column: &ColumnDefinition, only: bool) -> S
     }
 }
 
-/// Checks an action on the table that the statement names. `only` is true if the statement says
-/// ONLY and the table has children.
+/// Fails if inheritance or partitioning forbids this ALTER TABLE action on the table that the
+/// statement names. `only` is true if the statement says ONLY and the table has children.
 pub(crate) fn require_alterable(
     catalog: &Catalog,
     table: &Relation,
@@ -195,8 +195,9 @@ fn find_table_with_outside_parent(
     found.map(|table| table.name.clone())
 }
 
-/// The tables in which a column or check must be renamed together. `parents` returns the tables
-/// from which a given table inherits it.
+/// The table and its descendants, in all of which a column or check constraint must be renamed
+/// together. `parents` returns the tables from which a given table inherits that column or
+/// constraint.
 pub(crate) fn tables_to_rename(
     catalog: &Catalog,
     table: &Relation,

@@ -138,7 +138,7 @@ fn has_partition_hash(catalog: &Catalog, type_oid: Oid) -> bool {
         && catalog.facts(scalar).is_none_or(|facts| facts.kind == TypeKind::Base)
 }
 
-/// The name and type of each part of the key.
+/// The name and type of each column or expression of the partition key.
 fn key_parts(parent: &Relation, partitioning: &Partitioning) -> Vec<(String, SqlType)> {
     let parts = partitioning.keys.iter().map(|part| match &part.key {
         IndexKey::Column(number) => match parent.column_by_number(*number) {

@@ -99,7 +99,8 @@ pub(crate) fn inherit_index(
     Ok(())
 }
 
-/// An index created on ONLY a partitioned table is invalid until every partition has one attached.
+/// Marks the indexes that `before` did not have as invalid, if the table has partitions. An index
+/// created with `ON ONLY` stays invalid until every partition has attached a matching index.
 pub(crate) fn invalidate_new_indexes(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     if before.partitions.is_empty() {
         return Ok(());

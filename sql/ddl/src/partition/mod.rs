@@ -25,7 +25,7 @@ use crate::{DdlEnvironment, RowWork, lookup, names, privileges, walk};
 /// The deepest partition hierarchy that the planner supports.
 const MAXIMUM_LEVELS: usize = 32;
 
-/// Why a partition inherits objects from its parent.
+/// The event that makes a partition inherit constraints, indexes and triggers from its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InheritReason {
     /// The partition is being created.
@@ -187,7 +187,8 @@ pub(crate) fn link_partition(
     ddl.effects_mut().record_schema_change(parent.oid, Rows::Unaffected);
     ddl.update_relation(parent.oid, |parent| parent.partitions.push(oid))?;
     if let Some(default) = default.filter(|_| !bound.is_default()) {
-        // The default partition may hold rows that belong in the new partition.
+        // The default partition may hold rows that belong in the new partition, so schedule a
+        // validation of its rows.
         ddl.effects_mut().record_schema_change(default, Rows::Affected);
         ddl.effects_mut().schedule(RowWork::ValidatePartition { table: default, is_default: true });
     }
@@ -346,7 +347,7 @@ pub(crate) fn require_partition_key(
     Ok(())
 }
 
-/// The partition key's columns by name, those inside of expressions included.
+/// The names of the columns that the partition key uses, including those inside its expressions.
 pub(crate) fn key_column_names(catalog: &Catalog, table: &Relation) -> SqlResult<Vec<String>> {
     let mut names = Vec::new();
     for part in table.partitioning.iter().flat_map(|partitioning| &partitioning.keys) {

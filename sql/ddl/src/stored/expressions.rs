@@ -269,7 +269,8 @@ pub(crate) fn require_default_fits(
     Ok(())
 }
 
-/// Binds the checks and index expressions that read a column again, for its new type.
+/// After the type of `column` has changed, binds the check constraints and index expressions that
+/// read it again.
 pub(crate) fn rebind_expressions(
     scope: &Scope<'_>,
     table: &mut Relation,

@@ -43,7 +43,8 @@ fn is_immutable_inlined(
         })
 }
 
-/// The body of a function that is a plain `SELECT expression`.
+/// The bound body of an SQL function that can be inlined because it is a plain `SELECT expression`;
+/// `None` for any other function.
 fn inlinable_body(scope: &Scope<'_>, routine: &Routine) -> Option<BoundDefinition> {
     if routine.language != "sql"
         || routine.security_definer

@@ -76,8 +76,8 @@ fn has_changed(function: &FunctionDef) -> bool {
     }
 }
 
-/// For an index whose expressions are still stored as SQL text, the reason why its entries may not
-/// match its definition. `None` if there is no such reason.
+/// For an index whose expressions are stored as SQL text rather than as bound trees, returns the
+/// reason why its entries may not match its definition; `None` if there is no such reason.
 pub(crate) fn stale_reason(scope: &Scope<'_>, table: &Relation, index: &Index) -> Option<String> {
     let mut unbound = expressions(table, index)
         .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));
@@ -126,8 +126,9 @@ fn expression_stale_reason(
     })
 }
 
-/// Records the Unicode version of the indexes that this statement builds, replacing the build
-/// records of their old entries.
+/// Updates `table.index_builds`, which records the Unicode version that each index was built with.
+/// An index that this statement builds or rebuilds gets the current version, if it depends on
+/// Unicode data. Other indexes keep their record.
 pub(crate) fn record_index_builds(scope: &Scope<'_>, table: &mut Relation) {
     let old = scope
         .environment()

@@ -1,4 +1,5 @@
-//! Converts the definitions that were stored as text under cluster version 1.
+//! Migrates definitions such as views and defaults, which cluster version 1 stored only as SQL
+//! text, to bound trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,8 @@ pub struct Migration {
     pub failures: Vec<(Oid, SqlError)>,
 }
 
-/// The descriptors that may need migration, by the role that owns them.
+/// The OIDs of the descriptors that have definitions stored only as SQL text, and so may need
+/// migration to bound trees. They are grouped by the role that owns them.
 pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
     let mut pending: BTreeMap<Oid, BTreeSet<Oid>> = BTreeMap::new();
     for stored in bound::all_stored(catalog).filter(|stored| !bound::is_bound(stored.text)) {
@@ -42,8 +44,8 @@ pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
     pending
 }
 
-/// Binds the definitions of some descriptors. Ambiguous constants are read with the session's
-/// settings.
+/// Migrates the given descriptors by binding the definitions that they store as SQL text. A
+/// constant whose meaning depends on settings is interpreted with the settings of `session`.
 pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
     let (scope, catalog) = (Scope::new(session), session.catalog());
     let mut migration = Migration::default();
@@ -72,8 +74,8 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
     migration
 }
 
-/// The build records of a migrated table's indexes. The first release recorded no Unicode version,
-/// so the current one is assumed.
+/// Returns the `IndexBuild` records, which hold each index's Unicode version, for a table that is
+/// being migrated. The first release recorded no Unicode version, so the current one is assumed.
 fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
     let builds = old.indexes.iter().map(|index| {
         let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();

@@ -79,8 +79,9 @@ pub(crate) fn stores_trees(environment: &dyn DdlEnvironment) -> bool {
     environment.require_version(ClusterVersion::V2, "bound definitions").is_ok()
 }
 
-/// Runs `work` with a binder context that sees this statement's changes so far, and the given
-/// version of `owner`.
+/// Runs `work` with a binder context whose catalog includes this statement's changes so far.
+/// `owner`, the object that the definition belongs to, is used as given, even if the catalog has
+/// another version of it.
 pub(crate) fn with_binder<T>(
     scope: &Scope<'_>,
     owner: Owner<'_>,

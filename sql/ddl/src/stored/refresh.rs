@@ -1,5 +1,6 @@
-//! The last step of a DDL statement: binds the text that it stored, and regenerates the SQL of
-//! definitions that name something it changed.
+//! The last step of a DDL statement. It binds the SQL text that the statement stored in the
+//! catalog, and regenerates the SQL of other stored definitions, such as views, that name an object
+//! that the statement changed.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,7 +14,7 @@ use types::Oid;
 use crate::context::{DdlContext, Rows, Scope};
 use crate::stored::{self, context_of, indexes, oid_of};
 
-/// How a statement can affect the names in other stored definitions.
+/// How a DDL statement can affect the names that other stored definitions, such as views, use.
 enum NameEffect {
     Renames,
     /// These relations and composite types gained or lost columns.
@@ -104,8 +105,9 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
         .then(|| stored::with_binder(scope, stored.owner, stored.usage, bind).ok())?
 }
 
-/// Regenerates an existing definition with the new names. Returns `None` to keep the text, so that
-/// a definition that is already broken cannot block the statement.
+/// Regenerates the SQL text of a stored definition, so that it uses the names that the statement
+/// changed. Returns `None` if the old text should be kept. That includes a definition that was
+/// already broken, which must not block the statement.
 fn regenerate(
     scope: &Scope<'_>,
     old: &Stored<'_>,

@@ -276,7 +276,7 @@ fn conflicting_null(table: &Relation, column: &str) -> types::SqlError {
     )
 }
 
-/// `pg_attribute.attstorage`.
+/// Converts a STORAGE keyword to its letter in `pg_attribute.attstorage`; `None` for DEFAULT.
 pub(crate) fn storage_letter(storage: &str) -> SqlResult<Option<char>> {
     match storage.to_lowercase().as_str() {
         "plain" => Ok(Some('p')),

@@ -302,7 +302,8 @@ pub(crate) fn add_index(
     }
     index.number = table_ids::allocate_index_id(ddl.environment(), table)?;
     table.indexes.push(index);
-    // A rewrite fills all indexes.
+    // Schedule the index build, unless a table rewrite is already scheduled, which builds all
+    // indexes.
     if !is_new && ddl.effects().relation_before_rewrite(table.oid).is_none() {
         ddl.effects_mut().schedule(RowWork::BuildIndex { table: table.oid, index: oid });
     }
@@ -420,7 +421,8 @@ pub(crate) fn require_ordered(scope: &Scope<'_>, type_oid: Oid) -> SqlResult<()>
     ))
 }
 
-/// Rejects a duplicate constraint name, except for a check that may merge with an inherited one.
+/// Called when the new constraint has the same name as `known`. Fails unless the new constraint is
+/// a CHECK that may be merged with an inherited one.
 fn require_mergeable(
     table: &Relation,
     known: &Constraint,

@@ -36,7 +36,8 @@ pub(crate) struct CopiedStatistics {
     pub with_comment: bool,
 }
 
-/// An index to copy, with its new column numbers, and the constraint that it enforces.
+/// An index that `LIKE` copies to the new table, with its columns renumbered for that table, and
+/// the constraint that it enforces, if any.
 pub(crate) struct CopiedIndex {
     index: Index,
     constraint: Option<catalog::Constraint>,

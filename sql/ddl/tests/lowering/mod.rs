@@ -1,4 +1,5 @@
-//! Lowering a stored tree gives the syntax that older nodes get by parsing the SQL beside it.
+//! Tests that lowering a stored bound tree to syntax gives the same result as parsing the SQL
+//! stored with it, which is what older nodes do.
 
 use catalog::Catalog;
 use catalog::bound::{self, Owner, Stored, Tree, Usage};
@@ -29,7 +30,8 @@ fn view_text(session: &Session, name: &str) -> String {
     view.view.as_ref().expect("it is a view").query.clone()
 }
 
-/// The same definition with SQL that does not parse, so that only its tree can be used.
+/// Returns a stored definition with its SQL text replaced by garbage, so that a test can prove that
+/// only the bound tree is used.
 fn without_sql(text: &str) -> String {
     assert!(bound::is_bound(text), "{text} is unbound");
     let length = bound::sql(text).len();
@@ -53,7 +55,7 @@ fn assert_view_lowers_to(session: &Session, text: &str, expected: &str) {
 }
 
 #[test]
-fn lowered_tree_equals_parsed_sql() {
+fn stored_definition_tree_lowers_to_same_syntax_as_its_sql() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     let definitions: Vec<Stored<'_>> = bound::all_stored(catalog).collect();
@@ -65,7 +67,7 @@ fn lowered_tree_equals_parsed_sql() {
 }
 
 #[test]
-fn portable_sql_binds_to_same_types() {
+fn portable_sql_of_stored_definition_binds_to_same_types() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     for Stored { owner, usage, text, .. } in bound::all_stored(catalog) {
@@ -84,7 +86,7 @@ fn portable_sql_binds_to_same_types() {
 /// In the expected text, `{+}` stands for `OPERATOR(pg_catalog.+)`. `TWICE` and `EQUALS` stand for
 /// the names of a user-defined function and operator, qualified with their OIDs.
 #[test]
-fn lowering_keeps_precedence_constants_and_overloads() {
+fn stored_expression_lowering_keeps_precedence_constants_and_overloads() {
     for (written, expected) in [
         ("a - (a - 1)", "t.a {-} (t.a {-} 1)"),
         ("a + a * 2 - 1", "(t.a {+} (t.a {*} 2)) {-} 1"),
@@ -119,7 +121,7 @@ fn lowering_keeps_precedence_constants_and_overloads() {
 }
 
 #[test]
-fn long_operator_chain_lowers() {
+fn view_with_long_operator_chain_lowers_to_its_stored_sql() {
     let sum = vec!["a"; 1_900].join(" + ");
     limits::catch(|| {
         let session = session_with(&format!("CREATE VIEW v AS SELECT {sum} AS x FROM t"));
@@ -134,7 +136,7 @@ fn long_operator_chain_lowers() {
 /// DDL does not update another session's temporary views. The test simulates such a view by keeping
 /// its stored text from before the DDL.
 #[test]
-fn outdated_tree_follows_renames_or_falls_back_to_sql() {
+fn outdated_view_tree_follows_renames_or_falls_back_to_sql() {
     let mut session = session_with(
         "CREATE VIEW v AS SELECT f FROM u\nCREATE VIEW w AS SELECT ROW(1, NULL)::pair AS r",
     );

@@ -10,7 +10,8 @@ use types::builtin::TYPE_INFO;
 
 use super::{code, type_name};
 
-/// Types by their `typcategory`, in the order of the page.
+/// The `typcategory` letters and their headings, in the order in which the reference page lists
+/// them.
 const CATEGORIES: &[(char, &str)] = &[
     ('N', "Numbers and object identifiers"),
     ('S', "Strings"),

@@ -466,7 +466,8 @@ fn write_indexes(text: &mut String, relation: &Relation) {
     }
 }
 
-/// Leaves out encoded trees and the schema of built-in operators.
+/// Simplifies stored SQL for the golden output: removes the encoded bound trees and the schema
+/// qualifier of built-in operators.
 fn readable(text: &str) -> String {
     let mut text = text.to_owned();
     while let Some((before, rest)) = text.split_once("/*bound:") {

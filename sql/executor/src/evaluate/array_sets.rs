@@ -8,10 +8,12 @@ use types::{Array, Datum, Oid};
 use super::{HASHED_LIST_LENGTH, InSet};
 use crate::keys::{FastMap, HashKey, KeySet};
 
-/// This many linear searches of an array cost about as much as hashing it.
+/// An array is hashed after this many linear searches, which together cost about as much as hashing
+/// it.
 const SEARCHES_BEFORE_HASHING: usize = 4;
 
-/// The `=` and `<>` functions that agree with [`HashKey`] without normalizing the values.
+/// The OIDs of each pair of `=` and `<>` functions whose results match [`HashKey`] equality on
+/// unnormalized values. Only these comparisons can use a hash set.
 const COMPARISONS: [(Oid, Oid); 16] = [
     (63, 145),    // int2
     (65, 144),    // int4
@@ -38,7 +40,8 @@ struct Searched {
     set: Option<Arc<InSet>>,
 }
 
-/// The array that each expression searched last, by the expression's address.
+/// For each `ANY` or `ALL` expression, keyed by its address: the array that it searched last, and
+/// that array's hash set once it is built.
 #[derive(Default)]
 pub(crate) struct ArraySets(Mutex<FastMap<usize, Searched>>);
 
@@ -93,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparison_oids_pair_equal_with_not_equal() {
+    fn hashable_comparison_list_pairs_each_equal_function_with_its_not_equal() {
         let function = |oid| functions::tables::function(oid).expect("built in");
         for (equal, unequal) in COMPARISONS {
             let (equal, unequal) = (function(equal), function(unequal));
@@ -103,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_search_hashes_array_and_keeps_null_semantics() {
+    fn repeated_any_search_hashes_array_and_keeps_null_semantics() {
         let sets = ArraySets::default();
         for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
             let elements = (0..20).map(Datum::Int8).chain([last]).collect();

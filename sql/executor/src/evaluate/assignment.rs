@@ -9,7 +9,8 @@ use super::{Scope, evaluate, evaluate_borrowed};
 /// The most elements an array may grow to by assignment.
 const MAXIMUM_ELEMENTS: i64 = 1 << 24;
 
-/// Returns the column's new value.
+/// Evaluates an assignment to a part of a column, such as `SET a[1] = x`, and returns the column's
+/// whole new value.
 pub(super) fn assign(
     assignment: &ElementAssignment,
     row: &[Datum],
@@ -47,7 +48,7 @@ fn error(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message)
 }
 
-/// A subscript in an assignment must not be NULL.
+/// Evaluates an array subscript in an assignment. Fails if it is NULL.
 fn place(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<i64> {
     match *evaluate_borrowed(expression, row, scope)? {
         Datum::Int2(value) => Ok(i64::from(value)),
@@ -241,8 +242,9 @@ fn with_part(json: &Json, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     Ok(Datum::Jsonb(set_path(Some(json), &keys.collect::<SqlResult<Vec<_>>>()?, 1, value)?.into()))
 }
 
-/// A missing container becomes an array if its subscript is an integer. `position` counts
-/// subscripts from 1.
+/// Returns `json` with the element at `path` set to `value`. A missing container on the path is
+/// created, as an array if its subscript is an integer. `position` is the 1-based index of the
+/// current subscript in `path`.
 fn set_path(json: Option<&Json>, path: &[String], position: usize, value: Json) -> SqlResult<Json> {
     limits::check();
     let Some(key) = path.get(position - 1) else { return Ok(value) };

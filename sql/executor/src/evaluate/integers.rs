@@ -6,8 +6,8 @@
 use planner::expression::{Call, Expr};
 use types::{Datum, Oid};
 
-/// Deeper expressions use the general path. This bounds the stack, and the work repeated after a
-/// fallback.
+/// The maximum depth of an expression for the integer fast path. The limit bounds the stack use,
+/// and the work that is repeated if the fast path has to give up.
 const DEPTH_MAX: u32 = 6;
 
 #[derive(Clone, Copy)]

@@ -34,9 +34,11 @@ enum CachedResult {
 struct HashedRows {
     keys: RowSet,
     is_empty: bool,
-    /// Whether any row contains a NULL. For a single column, such rows need not be stored.
+    /// Whether any row of the subquery contains a NULL. If the subquery has a single column, this
+    /// flag is enough and such rows are not stored.
     has_null: bool,
-    /// The rows that contain a NULL, if there are several columns.
+    /// The subquery's rows that contain a NULL. They are stored only if the subquery returns
+    /// several columns.
     with_nulls: RowSet,
 }
 
@@ -271,8 +273,9 @@ impl<'a> Quantifier<'a> {
         Ok(Quantifier { left, tests, all: *all, unknown: false })
     }
 
-    /// Returns the result as soon as it is decided. With several columns, ANY requires all tests to
-    /// be true (row equality), and ALL requires one (row inequality).
+    /// Compares the left operand with one more row of the subquery. Returns the result of ANY or
+    /// ALL if this row decides it. With several columns, the comparison holds for ANY if all column
+    /// tests are true (row equality), and for ALL if at least one is (row inequality).
     fn add(&mut self, row: &[Datum], context: &Context) -> SqlResult<Option<Datum>> {
         let scope = context.scope();
         let decisive = self.all && self.tests.len() > 1;

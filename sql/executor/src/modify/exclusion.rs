@@ -38,13 +38,16 @@ use crate::rows::{RowCodec, indexed_part, split_entry};
 /// Index entries read per batch.
 const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
 
-/// The index range, `start..end`, that contains all conflicting entries.
+/// The range of index keys, `start..end`, that contains every entry that could conflict with a new
+/// row under an exclusion constraint.
 struct SearchRange {
-    /// The encoded equality values, which are locked in locking mode.
+    /// The encoded values of the columns that the constraint compares with `=`. In locking mode,
+    /// the writer locks this key.
     lock: Bytes,
     start: Bytes,
     end: Bytes,
-    /// Only the last entry in the range needs to be compared.
+    /// Whether comparing the new row with the last index entry in the range is enough to detect a
+    /// conflict.
     last_decides: bool,
 }
 
@@ -79,16 +82,17 @@ fn search_range(
             Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
         let mut key = lock.to_vec();
         key::encode_column(&Datum::Range(from.into()), &index.columns[exclusion.equal], &mut key)?;
-        // The last byte encodes the absent upper bound. Without that byte, the key sorts before all
-        // ranges with the same lower bound.
+        // Remove the last byte, which encodes the missing upper bound. The shortened key sorts
+        // before the keys of all ranges that have this lower bound.
         key.pop();
         Ok(key.into())
     };
-    // Empty ranges and NULL conflict with nothing, and are left out.
+    // Start the search after the entries for empty ranges, which conflict with nothing. Entries for
+    // NULL are outside the searched keys too.
     let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
-        // The new range has no upper bound, so search to the end of the non-empty ranges. Their
-        // keys all share the bytes that precede the lower bound.
+        // The new row's range value has no upper bound, so search up to the last index entry of a
+        // non-empty range. The keys of all non-empty ranges start with `start` minus its last byte.
         None => end_of(&start[..start.len() - 1])?,
         // Ranges that start after the new range ends cannot overlap it.
         Some(value) => {
@@ -155,11 +159,12 @@ pub fn conflicting(
     }
 }
 
-/// Runs a deferred check against the current version of a row, if the row still exists.
+/// Runs a deferred exclusion check on the current version of a row, if the row still exists.
 ///
-/// Conflicting rows may coexist until this check, yet comparing the last entry is still enough. If
-/// any two ranges overlap, then two adjacent ones do. This transaction wrote one of those two, and
-/// the check of that row finds the other.
+/// Until the deferred checks run, the index may hold overlapping ranges. It is still enough to
+/// compare the row with the last entry that starts before its range ends: if any two ranges
+/// overlap, then two that are adjacent in the index overlap. This transaction wrote one of those
+/// two, and the check of that row finds the other.
 pub fn run_deferred(
     env: &dyn Environment,
     target: &Target,
@@ -222,7 +227,8 @@ pub fn creation_error(
     Ok(error)
 }
 
-/// Formats both keys, with the columns in the order of the constraint's definition.
+/// Formats the new key and the conflicting key for the error message, with the columns in the order
+/// of the constraint's definition.
 fn format_keys(
     env: &dyn Environment,
     codec: &RowCodec,

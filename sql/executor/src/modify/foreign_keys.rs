@@ -2,9 +2,9 @@
 //!
 //! A statement queues this work as it writes rows, and runs it at its end. The actions on child
 //! rows (CASCADE, SET NULL, SET DEFAULT) run first and may queue more work. The checks follow: each
-//! new child has a parent, and no removed parent has children. RESTRICT is never deferred. A
-//! child's check also registers a key share claim on the parent, so that a concurrent transaction
-//! cannot remove it.
+//! new child row must have a parent, and no removed parent may have children. RESTRICT is never
+//! deferred. Checking a child row also registers a key share conflict check on its parent, so that
+//! a concurrent transaction cannot remove the parent.
 
 mod children;
 mod values;
@@ -38,10 +38,12 @@ const MAXIMUM_ACTIONS: u64 = 10_000_000;
 /// The constraint checks, referential actions and triggers queued for the end of a statement.
 #[derive(Default)]
 pub struct EventQueue {
-    /// Parents that must exist: one entry per key and value, however many rows refer to it.
+    /// The queued checks that a referenced row exists, by foreign key and then by referenced value.
+    /// Child rows that reference the same value share one check.
     parents: FastMap<Oid, std::collections::HashMap<HashKey, ParentCheck>>,
     changes: VecDeque<ParentChange>,
-    /// NO ACTION checks, which run after all actions.
+    /// The changes of referenced rows that need a NO ACTION check. These checks run after all
+    /// referential actions.
     last: Vec<ParentChange>,
     /// Rows to recheck against deferrable unique or exclusion constraints, which they may have
     /// violated when written.
@@ -62,7 +64,7 @@ struct ParentCheck {
 pub struct ParentChange {
     pub key: Arc<IncomingKey>,
     pub parent: Arc<Relation>,
-    /// In the order of the key's columns.
+    /// The old values of the referenced columns, in the order of the foreign key's columns.
     pub old: Row,
     pub new: Option<Row>,
 }
@@ -219,8 +221,8 @@ fn run_action(
     let deletes = action == ReferentialAction::Cascade && change.new.is_none();
     let mode = if deletes { Mode::KeyWrite } else { Mode::NoKeyUpdate };
     let children = lock_children(env, &change, None, mode)?;
-    // The action runs as a statement on the table that declares the key, even if the rows are in
-    // its partitions.
+    // Run the referential action as a statement on the table that declares the foreign key, even if
+    // the affected rows are in its partitions.
     let table = named_child(env, &change.key)?;
     if children.is_empty() && table.triggers.is_empty() {
         return Ok(());
@@ -259,13 +261,15 @@ fn run_action(
         writers.update(&destination, &row_key, (&old, new), &[], &|_| Ok(()))?;
     }
     if action == ReferentialAction::SetDefault {
-        // The default may be the key value that was just removed.
+        // The default may equal the key value that was just removed, so queue a final check that no
+        // child row still references that value.
         queue.borrow_mut().last.push(change);
     }
     Ok(())
 }
 
-/// Returns the columns of `table` that an action sets, each with its position in the key.
+/// Returns the columns of `table` that a referential action such as SET NULL assigns, each with its
+/// position in the foreign key.
 fn assigned_columns<'t>(
     change: &ParentChange,
     table: &'t Relation,
@@ -316,8 +320,8 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
         .iter()
         .find(|outgoing| outgoing.constraint.oid == change.key.constraint.oid)
         .ok_or_else(|| internal("foreign key not found on the referencing table"))?;
-    // If the child columns have another type than the parent's, children of one parent can have
-    // different values.
+    // Defer one check for each distinct key value among the child rows. There can be several values
+    // for one parent row if the child columns have a different type than the parent columns.
     let mut deferred = KeySet::default();
     for (row_key, row) in find_children(env, change, None)? {
         let values: Row = outgoing
@@ -380,8 +384,9 @@ fn require_parent(
     {
         return Ok(());
     }
-    // Another transaction may have committed the parent row after this statement began, and locking
-    // does not reveal such a row. Look again at the latest commits before failing.
+    // Before failing, look for the parent again among the latest commits. Another transaction may
+    // have committed it after this statement began, and taking the lock does not make such a new
+    // row visible.
     if let Some(locks) = locking::for_writes(env)
         && locks.refresh_latest()?
         && mark_parent(env, child, key, values)?
@@ -391,8 +396,8 @@ fn require_parent(
     Err(absent_parent(env, child, key, values)?)
 }
 
-/// Looks up the parent row and registers a key share claim on it. Returns `false` if it does not
-/// exist.
+/// Looks up the referenced row and registers a key share conflict check on it, so that a concurrent
+/// transaction cannot remove it. Returns `false` if the row does not exist.
 fn mark_parent(
     env: &dyn Environment,
     child: &Relation,
@@ -416,8 +421,9 @@ fn mark_parent(
     mark_in(env, &key.parent, key.parent_index, values)
 }
 
-/// As [`mark_parent`], for a partitioned parent. A unique key includes the partition key, so
-/// `values` determine the partition.
+/// Like [`mark_parent`], finds the referenced row and protects it from concurrent removal, but for
+/// a partitioned parent table. A unique key includes the partition key, so `values` determine the
+/// partition.
 fn mark_in_partition(
     env: &dyn Environment,
     key: &OutgoingKey,

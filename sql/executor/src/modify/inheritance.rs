@@ -25,7 +25,8 @@ pub struct ChildWriters<'a> {
     scope: Box<dyn Fn() -> Scope<'a> + 'a>,
     events: &'a RefCell<EventQueue>,
     parent: &'a Target,
-    /// Empty until a descendant is written.
+    /// Maps the table id of each descendant table to its OID. Filled in when the statement first
+    /// writes to a descendant.
     descendants: RefCell<BTreeMap<TableId, Oid>>,
     open: RefCell<BTreeMap<TableId, Rc<Leaf<'a>>>>,
 }

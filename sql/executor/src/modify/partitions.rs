@@ -24,12 +24,14 @@ use crate::environment::Environment;
 use crate::evaluate::{Scope, evaluate};
 use crate::keys::FastMap;
 
-/// A callback that rejects rows, in the table's layout, that the user may not write.
+/// A callback that fails if the user may not write the given row. The row has the column order of
+/// the table that the statement names, not that of a partition.
 pub type Allowed<'x> = &'x dyn Fn(&[Datum]) -> SqlResult<()>;
 
 /// The mapping between the column positions of a table and those of a partition.
 pub struct Layout {
-    /// By position in the partition's row; `None` for dropped columns.
+    /// For each column of the partition, its position in the partitioned table's row; `None` for a
+    /// dropped column.
     from_table: Vec<Option<usize>>,
     to_table: Vec<Option<usize>>,
     is_same: bool,
@@ -91,7 +93,8 @@ pub struct Leaf<'a> {
 }
 
 impl<'a> Leaf<'a> {
-    /// An inheritance child of `table`, with which it shares no index.
+    /// Wraps the writer of an inheritance child of `table`. The index mapping is empty, because
+    /// inheritance children do not share their parent's indexes.
     pub(super) fn of_child(table: &Relation, writer: TableWriter<'a>) -> Leaf<'a> {
         Leaf { layout: Layout::new(table, writer.relation()), writer, indexes: Vec::new() }
     }
@@ -100,7 +103,8 @@ impl<'a> Leaf<'a> {
         self.writer.complete_if(row, |row| allowed(&self.layout.as_in_table(row)))
     }
 
-    /// Maps index positions of the table to those of the partition.
+    /// Translates positions in the partitioned table's index list to the positions of the
+    /// corresponding indexes of this partition.
     pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
         of_table
             .iter()
@@ -120,7 +124,8 @@ pub struct PartitionWriters<'a> {
 }
 
 impl<'a> PartitionWriters<'a> {
-    /// Returns `None` if the table is not partitioned.
+    /// Creates the writers for the partitions of `table`. Returns `None` if the table is not
+    /// partitioned.
     pub fn new(
         env: &'a dyn Environment,
         scope: impl Fn() -> Scope<'a> + 'a,
@@ -164,8 +169,9 @@ impl<'a> PartitionWriters<'a> {
         self.open(leaves[found].oid)
     }
 
-    /// Moves a row to another partition, as a delete and an insert. `old` has the layout of `from`;
-    /// `new` and the result have the table's. Returns `None` if a trigger skipped the insert.
+    /// Moves an updated row from the partition `from` to another, as a delete and an insert. `old`
+    /// has the column order of `from`. `new` and the returned row have that of the partitioned
+    /// table. Returns `None` if a trigger skipped the insert.
     pub fn move_row(
         &self,
         from: &Leaf<'a>,
@@ -265,7 +271,8 @@ pub fn part_of(
     index: Oid,
     partition: &Relation,
 ) -> SqlResult<Option<usize>> {
-    // Walk up from the partition to the table, then follow the index back down.
+    // Find the partition's counterpart of the table's index. Collect the ancestors from the
+    // partition up to the table, then follow the attached indexes back down through them.
     let mut way = vec![partition.partition.clone()];
     while let Some(Some(above)) = way.last() {
         if above.parent == table.oid {
@@ -284,7 +291,8 @@ pub fn part_of(
     Ok(partition.indexes.iter().position(|index| index.oid == current))
 }
 
-/// The writers of a statement: a table with either its inheritance children or its partitions.
+/// The writers of one modifying statement: one for the table that it names, and those for the
+/// table's partitions or inheritance children.
 pub struct Writers<'a> {
     pub table: TableWriter<'a>,
     partitions: Option<PartitionWriters<'a>>,
@@ -295,7 +303,8 @@ pub struct Writers<'a> {
 pub enum Destination<'w, 'a> {
     Table(&'w TableWriter<'a>),
     Partition(Rc<Leaf<'a>>),
-    /// An inheritance child, and the stored row for the columns that the parent lacks.
+    /// An inheritance child, and the row as the child stores it. The stored row supplies the
+    /// columns that the parent lacks.
     Child(Rc<Leaf<'a>>, Row),
 }
 
@@ -335,7 +344,8 @@ impl<'a> Writers<'a> {
     }
 
     /// Updates a row, and moves it if it now belongs to another partition. Returns the stored row
-    /// and its key, or `None` if a trigger skipped the update. All rows have the table's layout.
+    /// and its key, or `None` if a trigger skipped the update. `old`, `new` and the result have the
+    /// column order of the table that the statement names.
     pub fn update(
         &self,
         destination: &Destination<'_, 'a>,
@@ -411,7 +421,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// As [`TableWriter::complete_if`].
+    /// Computes the row's generated columns, calls `allowed`, and checks the constraints. See
+    /// [`TableWriter::complete_if`].
     pub fn complete(&self, row: &mut Row, allowed: Allowed<'_>) -> SqlResult<()> {
         match self {
             Destination::Table(writer) => writer.complete_if(row, |row| allowed(row)),
@@ -421,7 +432,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// Converts a row from the table's layout to the destination's.
+    /// Converts a row from the column order of the table that the statement names to that of the
+    /// partition or child that stores it.
     pub fn to_leaf_row(&self, row: Row) -> Row {
         match self {
             Destination::Table(_) => row,
@@ -430,7 +442,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// As [`Destination::to_leaf_row`], for a borrowed row.
+    /// Like [`Destination::to_leaf_row`], converts a row to the column order of the partition or
+    /// child that stores it, but borrows the row.
     pub fn as_leaf_row<'r>(&self, row: &'r [Datum]) -> Cow<'r, [Datum]> {
         match self {
             Destination::Table(_) => Cow::Borrowed(row),
@@ -439,7 +452,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// Converts a row from the destination's layout to the table's.
+    /// Converts a row from the column order of the partition or child that stores it to that of the
+    /// table that the statement names.
     pub fn to_table_row(&self, row: Row) -> Row {
         match self {
             Destination::Table(_) => row,
@@ -447,7 +461,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// Maps index positions of the table to those of the destination.
+    /// Translates positions in the parent table's index list to the positions of the corresponding
+    /// indexes of the partition or child that stores the row.
     pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
         match self {
             Destination::Table(_) => of_table.to_vec(),

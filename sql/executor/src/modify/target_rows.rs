@@ -23,11 +23,12 @@ impl<'a> TargetRows<'a> {
         TargetRows { plan, node: Node::new(plan), key_column, mode }
     }
 
-    /// Calls `change` with each row and its key.
+    /// Calls `change` with each row to update or delete, and with the row's key.
     ///
-    /// A statement that is retried under READ COMMITTED changes only the rows that satisfied its
-    /// filter in both runs, as PostgreSQL does. This also avoids a third run. The restriction
-    /// applies only if the filter depends on nothing but the row's own values.
+    /// When READ COMMITTED retries the statement at a later snapshot, only the rows that satisfy
+    /// the statement's filter at both snapshots are changed, as in PostgreSQL. This also avoids a
+    /// second retry. The restriction applies only if the filter depends on nothing but the row's
+    /// own values.
     pub fn for_each(
         mut self,
         context: &Context,
@@ -51,8 +52,9 @@ impl<'a> TargetRows<'a> {
         };
         while let Some((rows, keys)) = self.next_batch(context, candidates)? {
             if let Err(error) = change_batch(rows, keys) {
-                // If the statement will be retried, read the remaining rows too, so that every row
-                // that satisfies the filter is recorded as a candidate for the retry.
+                // If the statement will be retried, read the remaining rows before returning the
+                // error. The retry considers only the rows that this execution has recorded as
+                // satisfying the filter.
                 while candidates.is_some_and(|locks| locks.awaits_candidates())
                     && self.next_batch(context, candidates)?.is_some()
                 {}
@@ -62,7 +64,8 @@ impl<'a> TargetRows<'a> {
         if is_outdated { Err(locking::outdated()) } else { Ok(()) }
     }
 
-    /// Returns the next rows and their keys, restricted to the candidates if `candidates` is given.
+    /// Returns the next rows and their keys. If `candidates` is given, returns only the rows for
+    /// which its `is_candidate` is true.
     fn next_batch(
         &mut self,
         context: &Context,

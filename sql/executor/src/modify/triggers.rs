@@ -15,7 +15,7 @@ use crate::memory::row_bytes;
 
 /// The maximum number of rows queued for the AFTER triggers of one statement.
 const MAXIMUM_PENDING_ROWS: usize = 4_000_000;
-/// The maximum total size of the queued rows.
+/// The maximum total size of the rows queued for the AFTER triggers of one statement.
 const MAXIMUM_PENDING_BYTES: usize = 512 << 20;
 
 /// A trigger event. Each corresponds to a bit of `pg_trigger.tgtype`.
@@ -53,18 +53,18 @@ pub struct Firing<'a> {
     pub relation: &'a Arc<Relation>,
     pub trigger: &'a Trigger,
     pub event: Event,
-    /// The columns that an UPDATE sets; for BEFORE triggers.
+    /// The columns that the UPDATE assigns. Used only for BEFORE triggers.
     pub columns: &'a [i16],
     pub old: Option<&'a Row>,
     pub new: Option<&'a Row>,
-    /// Transition tables, if the trigger names them.
+    /// The OLD and NEW transition tables, if the trigger's REFERENCING clause names them.
     pub old_rows: Arc<Vec<Row>>,
     pub new_rows: Arc<Vec<Row>>,
 }
 
 /// A changed row that is queued for AFTER triggers.
 struct PendingRow {
-    /// Its position among all rows that the statement changed.
+    /// The position of this row among all rows that the statement changed.
     sequence: usize,
     /// The row triggers to fire. Empty if the row is needed only for transition tables.
     triggers: Vec<Oid>,
@@ -79,7 +79,8 @@ struct Group {
     /// Columns that UPDATE set, 1-based.
     columns: Vec<i16>,
     rows: Vec<PendingRow>,
-    /// The statement names this table. Statement triggers of its descendants do not fire.
+    /// Whether the statement names this table, rather than reaching it as a partition or child.
+    /// Only a named table fires its statement triggers.
     is_named: bool,
     /// Whether the table's BEFORE STATEMENT triggers for this event have fired.
     has_begun: bool,
@@ -144,7 +145,7 @@ fn no_rows() -> Arc<Vec<Row>> {
     Arc::new(Vec::new())
 }
 
-/// BEFORE … FOR EACH STATEMENT.
+/// Fires the table's BEFORE … FOR EACH STATEMENT triggers for the event.
 pub fn before_statement(
     env: &dyn Environment,
     relation: &Arc<Relation>,
@@ -284,16 +285,19 @@ impl TriggerQueue {
         }
     }
 
-    /// As [`TriggerQueue::statement`]. Returns whether the BEFORE STATEMENT triggers are still to
-    /// fire.
+    /// Registers the event's AFTER STATEMENT triggers, like [`TriggerQueue::statement`]. Returns
+    /// `true` on the first call for this table and event; the caller must then fire the BEFORE
+    /// STATEMENT triggers.
     pub fn begin(&mut self, relation: &Arc<Relation>, event: Event, columns: &[i16]) -> bool {
         let group = self.group(relation, event, columns);
         group.is_named = true;
         !std::mem::replace(&mut group.has_begun, true)
     }
 
-    /// Queues a changed row. `triggers` is the result of [`after_row`]. For a descendant's row it
-    /// is empty, and the row has the layout of `relation`.
+    /// Queues a changed row for AFTER triggers and transition tables. `triggers` lists the row
+    /// triggers to fire, as returned by [`after_row`]. A row of a partition or child that is queued
+    /// for the transition tables of its ancestor `relation` has no `triggers`, and must have the
+    /// column order of `relation`.
     pub fn row(
         &mut self,
         relation: &Arc<Relation>,
@@ -331,9 +335,9 @@ impl TriggerQueue {
         self.groups.len()
     }
 
-    /// Moves the groups that the statement itself registered (`own` of them, starting at position
-    /// `first`) behind the groups of its WITH queries. The WITH queries finished earlier, so their
-    /// triggers fire first.
+    /// Reorders the queued triggers so that those of the statement's WITH queries, which finished
+    /// earlier, fire before the statement's own. The statement's own are the `own` entries of
+    /// `groups` that start at position `first`.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);

@@ -30,14 +30,15 @@ use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
-/// The largest amount that an update may add to a counter as a delta. Even if 2^31 other deltas
-/// commit during one transaction, they change the counter by at most 2^62.
+/// The largest amount that one update may add to a `merge = delta` column as a delta. With this
+/// limit, even 2^31 deltas that commit during one transaction change the column by at most 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
-/// The largest absolute value of a counter that is still updated by deltas. This leaves room in a
-/// `bigint` for concurrent deltas that add up to 2^62.
+/// The largest absolute value at which a `merge = delta` column is still updated by deltas. This
+/// leaves room in a `bigint` for concurrent deltas that add up to 2^62.
 const MAXIMUM_COUNTER: u64 = 1 << 62;
 
-/// A target borrowed from the plan, or one looked up for a partition or child.
+/// The description of a table to write to. It is borrowed from the plan for the table that the
+/// statement names, and looked up at run time for a partition or inheritance child.
 pub enum TargetRef<'a> {
     Borrowed(&'a Target),
     Shared(Arc<Target>),
@@ -68,7 +69,7 @@ pub struct TableWriter<'a> {
     secondary: Vec<usize>,
     /// Columns that UPDATE sets, by number.
     assigned: RefCell<Vec<i16>>,
-    /// Rows inserted, updated and deleted.
+    /// The numbers of rows inserted, updated and deleted, in this order.
     written: [Cell<u64>; 3],
     stamp: u32,
 }
@@ -83,7 +84,8 @@ impl Drop for TableWriter<'_> {
 }
 
 impl<'a> TableWriter<'a> {
-    /// Checks, generated columns and index expressions are evaluated in `scope`.
+    /// Creates a writer for `target`. It evaluates check constraints, generated columns and index
+    /// expressions in `scope`.
     pub fn new(
         env: &'a dyn Environment,
         scope: Scope<'a>,
@@ -250,8 +252,8 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
     }
 
-    /// Copies the columns that the statement sets on an ancestor, for this table's `UPDATE OF`
-    /// triggers.
+    /// Copies from `ancestor`'s writer the list of columns that the UPDATE assigns, translated to
+    /// this table's column numbers. This table's `UPDATE OF` triggers need the list.
     pub(super) fn inherit_assigned_columns(&self, ancestor: &TableWriter<'_>) {
         if self.relation().triggers.is_empty() {
             return;
@@ -271,8 +273,8 @@ impl<'a> TableWriter<'a> {
         self.complete_if(row, |_| Ok(()))
     }
 
-    /// As [`TableWriter::complete`], but `allowed` can reject the row before the constraints are
-    /// checked.
+    /// Like [`TableWriter::complete`], computes the row's generated columns and checks its
+    /// constraints. Between these two steps it calls `allowed`, which can reject the row.
     pub fn complete_if(
         &self,
         row: &mut Row,
@@ -334,8 +336,8 @@ impl<'a> TableWriter<'a> {
         Ok(key)
     }
 
-    /// Gives `sink` the key and value of a new, complete row and of its index entries. It reads and
-    /// writes nothing, so it finds no duplicates.
+    /// Encodes a new row and its index entries, and passes each key and value to `sink`. It neither
+    /// reads nor writes storage, so it does not detect duplicate keys.
     pub fn encode_new(
         &self,
         row: &Row,
@@ -354,7 +356,8 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Updates an existing row. Returns its key, which changes with the primary key.
+    /// Updates an existing row. Returns the row's new key, which differs from `key` if the primary
+    /// key changed.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
@@ -444,16 +447,17 @@ impl<'a> TableWriter<'a> {
         self.queue_triggers(Event::Delete, Some(old), None)
     }
 
-    /// As [`TableWriter::delete`], for a row that moves to another partition.
-    /// [`TableWriter::queue_move`] must follow.
+    /// Deletes a row that an update moves to another partition. Unlike [`TableWriter::delete`], it
+    /// queues no foreign key actions: the caller must call [`TableWriter::queue_move`] afterwards.
     pub(super) fn delete_for_move(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.remove(key, old)?;
         self.queue_triggers(Event::Delete, Some(old), None)
     }
 
-    /// Queues the foreign key actions for a row that has left this partition. `to` is its new
-    /// partition and row, or `None` if a trigger discarded it. The move is an update for a foreign
-    /// key that references both partitions, and a deletion for others.
+    /// Queues the foreign key actions for a row that an update has moved out of this partition.
+    /// `to` holds its new partition and new values, or is `None` if a trigger discarded the row. A
+    /// foreign key that references both partitions treats the move as an update; any other foreign
+    /// key treats it as a deletion.
     pub(super) fn queue_move(&self, old: &[Datum], to: Option<(&TableWriter<'_>, &Row)>) {
         for key in &self.incoming {
             let new = to.and_then(|(writer, row)| {
@@ -531,7 +535,8 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// `new` has the key's new values, or is `None` if the row was deleted.
+    /// Queues the referential action of `key` for a referenced row that was updated or deleted.
+    /// `new` holds the new values of the referenced columns, or is `None` for a deletion.
     fn queue_change(&self, key: &Arc<IncomingKey>, old_row: &[Datum], new: Option<Row>) {
         let old = referenced_values(key, old_row);
         if !old.iter().any(Datum::is_null) {

@@ -31,7 +31,7 @@ pub struct AggregateState {
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
     started: bool,
-    /// For sorted input, the current group.
+    /// The group that is being accumulated, if the input is sorted by the grouping keys.
     open: Option<Group>,
     size: BatchSize,
     any_row: bool,
@@ -42,10 +42,12 @@ struct Group {
     set: usize,
     /// The hash of the grouping set and its keys.
     hash: u64,
-    /// One value per key, NULL for keys that are not in the set.
+    /// The values of the grouping keys, with NULL for the keys that are not in this group's
+    /// grouping set.
     keys: Row,
     calls: Vec<AggregateCall>,
-    /// See [`AggregateNode::marks_failed_groups`].
+    /// Whether evaluating an aggregate failed for this group, and the error was recorded here
+    /// instead of failing the statement. See [`AggregateNode::marks_failed_groups`].
     has_failed: bool,
 }
 
@@ -53,7 +55,7 @@ struct Group {
 #[derive(Clone, Copy)]
 pub(super) struct Grouping<'a> {
     pub keys: &'a [Expr],
-    /// Positions in `keys`.
+    /// The grouping sets. Each is a list of positions in `keys`.
     pub sets: &'a [Vec<usize>],
     pub aggregates: &'a [Aggregate],
     pub marks_failed_groups: bool,
@@ -89,7 +91,8 @@ impl Group {
         Group { set, hash, keys, calls, has_failed: false }
     }
 
-    /// The group of a grouping set without rows.
+    /// Creates the group that a grouping set returns when the input has no rows. All its keys are
+    /// NULL.
     fn empty(grouping: &Grouping<'_>, set: usize) -> Group {
         let keys = vec![Datum::Null; grouping.keys.len()];
         Group::new(grouping, set, hash_of(set, &[], &BorrowedKeys::new()), keys)
@@ -168,7 +171,8 @@ impl Group {
     }
 }
 
-/// Spills the sorted and distinct inputs of all `groups` into one file.
+/// Spills to one file the rows that the aggregates of all `groups` have buffered for ORDER BY or
+/// DISTINCT.
 fn spill_groups(
     groups: &mut [Group],
     aggregates: &[Aggregate],
@@ -186,7 +190,8 @@ fn spill_groups(
     Ok(())
 }
 
-/// If any group has spilled, spills the remaining inputs too, as the final merge requires.
+/// If any group has spilled inputs to disk, spills all inputs that are still in memory too, because
+/// the final merge reads only from disk.
 fn complete_runs(
     groups: &mut [Group],
     aggregates: &[Aggregate],
@@ -198,8 +203,8 @@ fn complete_runs(
     }
 }
 
-/// Charges `bytes` to the reservation, and spills the inputs of `groups` if they use too much
-/// memory.
+/// Adds `bytes` to the memory reservation. If the groups then use too much memory, spills the rows
+/// that their aggregates have buffered for ORDER BY or DISTINCT.
 fn grow(
     groups: &mut [Group],
     reservation: &mut Reservation,
@@ -219,7 +224,8 @@ fn grow(
     let (before, after) = (reservation.bytes(), groups.iter().map(Group::size_bytes).sum());
     reservation.clear();
     reservation.grow(after);
-    // If spilling frees little, the results themselves are too large.
+    // If spilling freed less than an eighth of the memory, the aggregates' own states are too
+    // large, so fail.
     if is_too_large && after > before / 8 * 7 {
         Err(out_of_memory(reservation.budget()))
     } else {
@@ -233,9 +239,9 @@ fn grouping_mask(keys: usize, set: &[usize]) -> i32 {
     (0..keys).fold(0, |mask, key| (mask << 1) | i32::from(!set.contains(&key)))
 }
 
-/// The groups being built.
+/// The hash table of the groups that are being aggregated in memory.
 struct Table {
-    /// Positions in `groups`.
+    /// A hash table that finds a group by its keys. Each element is an index into `groups`.
     positions: HashTable<usize>,
     groups: Vec<Group>,
     /// The group of the previous row, which is tried before the hash table.
@@ -364,7 +370,8 @@ pub(super) fn hash_of(set: usize, in_set: &[usize], keys: &BorrowedKeys<'_>) -> 
     hash_all(in_set.iter().map(|&key| &*keys[key]).chain([&set]))
 }
 
-/// One value per key, NULL for those that are not in the set.
+/// Builds the key row of a group: one value per grouping key, with NULL for the keys that are not
+/// in the grouping set `in_set`.
 pub(super) fn keys_of_set(in_set: &[usize], keys: &BorrowedKeys<'_>) -> Row {
     let mut row = vec![Datum::Null; keys.len()];
     for &key in in_set {
@@ -396,7 +403,8 @@ impl AggregateState {
 
     pub fn next(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<Option<Batch>> {
         if !self.started {
-            // Without grouping keys, the order of the input does not matter.
+            // Partial aggregation does not preserve the input order, so a sorted aggregation can
+            // use it only if it has no grouping keys.
             self.partial = match node.sorted && !node.sets[0].is_empty() {
                 true => None,
                 false => PartialProgram::of(node, context),

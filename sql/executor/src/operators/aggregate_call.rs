@@ -1,8 +1,8 @@
-//! One aggregate call over one group: FILTER, DISTINCT, ORDER BY and WITHIN GROUP around the
-//! function's own accumulator.
+//! The state of one aggregate call for one group. It applies FILTER, DISTINCT, ORDER BY and WITHIN
+//! GROUP before rows reach the aggregate function's accumulator.
 //!
-//! Rows that wait to be sorted, and the values seen by DISTINCT, can be spilled as sorted runs.
-//! DISTINCT then removes duplicates while it merges them.
+//! Rows that wait to be sorted, and the values seen by DISTINCT, can be spilled to sorted files.
+//! DISTINCT then removes duplicates while it merges these files.
 
 use std::ops::Range;
 
@@ -23,10 +23,12 @@ use crate::spill::{SpillFile, SpillWriter};
 pub struct AggregateCall {
     accumulator: Box<dyn Accumulator>,
     distinct: Option<KeySet>,
-    /// Sort keys and arguments of the rows so far, if they must be sorted first.
+    /// The sort keys and the arguments of each input row so far. Set only if the inputs must be
+    /// sorted before they are aggregated.
     collected: Option<Vec<Keyed>>,
-    /// Spilled runs, oldest first. Under DISTINCT, a row without arguments marks a value that the
-    /// accumulator has already received.
+    /// The sorted spill files of this call's inputs, oldest first. Under DISTINCT, a row that has
+    /// only sort keys and no arguments stands for a value that the accumulator has already
+    /// received.
     runs: Vec<SpillFile>,
     size: usize,
 }
@@ -83,7 +85,8 @@ impl AggregateCall {
         if let ([argument], None, None) =
             (aggregate.arguments.as_slice(), &self.distinct, &self.collected)
         {
-            // The common case: the value is not copied.
+            // Fast path for the common case of a single argument: pass the value to the accumulator
+            // without copying it.
             let value = evaluate_borrowed(argument, row, scope)?;
             if value.is_null() && aggregate.definition.skips_null {
                 return Ok(0);
@@ -143,8 +146,8 @@ impl AggregateCall {
         Ok(grown)
     }
 
-    /// Appends the buffered inputs to `writer` as one sorted run, and returns its offsets.
-    /// [`AggregateCall::add_run`] must follow.
+    /// Sorts the buffered inputs and appends them to `writer`. Returns the range of file offsets
+    /// written, which the caller must then register with [`AggregateCall::add_run`].
     pub fn spill(
         &mut self,
         aggregate: &Aggregate,
@@ -180,8 +183,9 @@ impl AggregateCall {
         !self.runs.is_empty()
     }
 
-    /// Returns the aggregate's result. `group` begins with the group's keys. A call that has
-    /// spilled must have no inputs left in memory.
+    /// Returns the aggregate's result for one group. `group` is a row that begins with the group's
+    /// keys. If any inputs were spilled to disk, the caller must first spill the remaining ones
+    /// too.
     pub fn finish(
         &mut self,
         aggregate: &Aggregate,
@@ -205,7 +209,8 @@ impl AggregateCall {
             }
         };
         if self.runs.is_empty() {
-            // The keys are evaluated already: compare them by position.
+            // The collected rows already hold their evaluated sort keys, so sort by those values
+            // without evaluating the ORDER BY expressions again.
             sort(&mut collected, &SortOrder::over_keys(&aggregate.order_by));
             collected.into_iter().try_for_each(|(_, arguments)| add(arguments))?;
             return self.accumulator.result(context.env());
@@ -229,7 +234,8 @@ fn normalized<'a>(arguments: &'a [Datum], aggregate: &'a Aggregate) -> impl Iter
     typed.map(|(value, argument)| normalize(value.clone(), expression_type(argument).oid))
 }
 
-/// The sort keys of a run: ORDER BY, then the arguments under DISTINCT.
+/// The keys by which spilled inputs are sorted: the aggregate's ORDER BY keys, followed by its
+/// arguments if it has DISTINCT.
 fn run_keys(aggregate: &Aggregate) -> impl Iterator<Item = SortKey> {
     let arguments = aggregate.arguments.iter().filter(|_| aggregate.distinct).cloned();
     let ascending = |expression| SortKey { expression, descending: false, nulls_first: false };

@@ -1,9 +1,10 @@
-//! Bitmap scans: finds candidate rows in inverted indexes, or by combining several indexes.
+//! Bitmap scans: find candidate rows in inverted indexes, or by combining several indexes.
 //!
-//! The posting list of an entry is one key range, in row key order. For AND, the shortest list is
-//! read first; if it is short, the others are only probed for its rows. Rows are represented by
-//! their key suffixes. If those exceed the memory budget, the whole table is scanned instead, which
-//! is correct because the condition is rechecked on each row.
+//! The rows that contain one indexed value (its posting list) are stored as one key range, in row
+//! key order. For AND, the shortest list is read first. If it is short, the other lists are not
+//! read in full: only its rows are looked up in them. Candidate rows are held as their row keys
+//! without the table prefix. If these keys exceed the memory budget, the whole table is scanned
+//! instead, which is correct because the condition is rechecked on each row.
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
@@ -20,10 +21,11 @@ use crate::node::BATCH_ROWS;
 use crate::ranges::{KeyRange, index_ranges, whole};
 use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix_of};
 
-/// The memory overhead of a `Bytes`.
+/// The estimated memory overhead of storing one candidate row's key as a `Bytes`.
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
 
-/// Sorted row key suffixes; `None` means all rows.
+/// A set of rows, as their sorted row keys without the table prefix. `None` means all rows of the
+/// table.
 type Rows = Option<Vec<Bytes>>;
 
 /// Returns the keys of a bitmap scan's candidate rows in order, and the reservation for their
@@ -60,11 +62,13 @@ struct Reader<'a> {
     codec: &'a RowCodec,
     context: &'a Context,
     memory: Reservation,
-    /// The candidates exceeded the memory budget, so the result is all rows.
+    /// Whether the keys of the candidate rows exceeded the memory budget. If so, every row of the
+    /// table counts as a candidate.
     has_overflowed: bool,
 }
 
-/// A posting list, or its first rows.
+/// The keys of the rows that one index lookup found (a posting list). Unless `complete`, the list
+/// holds only the first of these rows.
 struct Posting {
     rows: Vec<Bytes>,
     complete: bool,
@@ -179,7 +183,7 @@ impl Reader<'_> {
                 other => others.push(other),
             }
         }
-        // Complete lists first, shortest first.
+        // Intersect the lists that were read completely first, and among those the shortest first.
         first.sort_by_key(|(_, posting)| (!posting.complete, posting.rows.len()));
         let mut found: Rows = None;
         for (start, posting) in first {
@@ -203,7 +207,8 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// Returns those of `rows` that are in the posting list with the prefix `start`.
+    /// Returns those of `rows` that have an index entry with the key prefix `start`. Looks up each
+    /// row separately instead of reading all such entries.
     fn among(&self, start: &Bytes, rows: Vec<Bytes>) -> SqlResult<Vec<Bytes>> {
         let keys: Vec<Bytes> =
             rows.iter().map(|suffix| Bytes::from([&start[..], &suffix[..]].concat())).collect();
@@ -223,19 +228,21 @@ impl Reader<'_> {
         Ok(start.into())
     }
 
-    /// Reads the posting lists with the prefix `start`. May stop after `wanted` rows.
+    /// Reads the row keys of the index entries whose keys begin with `start`. May stop after
+    /// `wanted` rows.
     fn posting(&mut self, start: Bytes, wanted: usize) -> SqlResult<Posting> {
         self.postings(start.clone(), &start, wanted)
     }
 
-    /// As [`Self::posting`], for all keys from `start` through those with the prefix `last`.
+    /// Reads the row keys of the index entries from `start` up to and including those whose keys
+    /// begin with `last`. May stop after `wanted` rows.
     fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
         let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
         self.entries((start, end.into()), wanted, false)
     }
 
-    /// As [`Self::posting`], for a key range. `are_rows` means that the keys are row keys rather
-    /// than index entries.
+    /// Reads the row keys found in the key range `start..end`. May stop after `wanted` rows. If
+    /// `are_rows`, the range holds the table's rows rather than index entries.
     fn entries(
         &mut self,
         (start, end): (Bytes, Bytes),

@@ -137,7 +137,8 @@ impl FunctionScanState {
         let mut parts = Vec::with_capacity(results.len());
         for (buffer, cursor) in results.iter_mut() {
             let mut rows = Vec::new();
-            // A read can return fewer rows at the boundary between memory and disk.
+            // Read until the batch is full, because a single read stops early where the buffer's
+            // rows in memory end and those on disk begin.
             while rows.len() < BATCH_ROWS.get() {
                 match buffer.read(cursor, BATCH_ROWS.get() - rows.len())? {
                     Some(more) => rows.extend(more),
@@ -175,8 +176,8 @@ struct Series {
 }
 
 impl Series {
-    /// Returns `None` unless the call is an integer series. A step of zero is left to the function,
-    /// which rejects it.
+    /// Returns a lazy series if the call is `generate_series` over integers, and otherwise `None`.
+    /// A step of zero also gives `None`, so that the ordinary function runs and raises its error.
     fn of(set: &SetCall, row: &[Datum], context: &Context) -> SqlResult<Option<Series>> {
         let is_builtin =
             set.function.oid < oid::FIRST_USER_OID && set.function.name == "generate_series";
@@ -224,7 +225,8 @@ pub struct ProjectSetState {
     yielded: usize,
 }
 
-/// The remaining output of one input row.
+/// The rows that the set-returning functions of a select list have yet to produce for one input
+/// row.
 struct Expansion {
     row: Row,
     columns: Vec<Column>,
@@ -238,11 +240,12 @@ enum Column {
     Chunked(ChunkedSeries),
 }
 
-/// `generate_series` over timestamps or numerics, which may be endless: each chunk restarts it at
-/// its next value.
+/// `generate_series` over timestamps or numerics. Such a series may be endless, so it is produced
+/// in chunks: the function is called again for each chunk, starting at the next value.
 struct ChunkedSeries {
     body: functions::definition::SetFn,
-    /// `None` after the last chunk.
+    /// The arguments of the `generate_series` call that produces the next chunk; `None` after the
+    /// last chunk.
     arguments: Option<Row>,
     chunk: std::vec::IntoIter<Datum>,
 }
@@ -334,7 +337,7 @@ impl Expansion {
     }
 }
 
-/// Calls the functions for one input row.
+/// Starts the set-returning functions of a select list for one input row.
 fn expand(items: &[ProjectSetItem], row: Row, context: &Context) -> SqlResult<Expansion> {
     let mut reservation = Reservation::new(context.memory());
     let mut columns = Vec::with_capacity(items.len());

@@ -21,14 +21,16 @@ use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
-/// Smaller build sides are not worth filtering by the left side's keys.
+/// The minimum estimated number of right (build side) rows for which the join filters the right
+/// side by the left side's keys.
 const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
 /// The maximum number of left rows buffered to filter the build side.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
 
 pub struct HashJoinState {
     left: Input,
-    /// Left rows that were read before the right side was.
+    /// Left rows that were read ahead, before the hash table was built, to compute a key filter for
+    /// the right side.
     buffered: VecDeque<Row>,
     right: Input,
     table: Option<Table>,
@@ -57,7 +59,7 @@ enum Probe {
     Nothing,
 }
 
-/// A pair of partitions still to be joined.
+/// A left and a right spill partition with the same hash bits, which have yet to be joined.
 struct PartitionPair {
     left: Option<SpillFile>,
     right: Option<SpillFile>,
@@ -67,9 +69,10 @@ struct PartitionPair {
 /// The hash table of the right side. Rows with equal keys form a chain, in input order.
 struct Table {
     rows: Vec<BuildRow>,
-    /// The first row of each chain.
+    /// For each distinct join key, the index in `rows` of the first row with that key.
     chains: HashTable<u32>,
-    /// The key columns, if all keys are plain columns. The keys are then not stored separately.
+    /// The positions of the join keys in a row, if all keys are plain columns. The keys are then
+    /// read from the row instead of being stored separately.
     key_columns: Option<Vec<usize>>,
     reservation: Reservation,
 }
@@ -77,10 +80,11 @@ struct Table {
 struct BuildRow {
     row: Row,
     hash: u64,
-    /// Empty where the keys are columns of the row.
+    /// The row's join key. Empty if the key consists of plain columns, which are read from the row
+    /// itself.
     key: Row,
-    /// The next row of the chain, or [`END_OF_CHAIN`]. `last` is valid only in the chain's first
-    /// row.
+    /// The index of the next row with the same key, or [`END_OF_CHAIN`]. `last` is the index of the
+    /// last such row, and is valid only in the first row with that key.
     next: u32,
     last: u32,
     matched: bool,
@@ -198,8 +202,9 @@ impl HashJoinState {
         }
     }
 
-    /// Pushes the key filter of a parent join down to the side that has its columns. Dropping a
-    /// left row there is safe, because all its join results would fail the same filter.
+    /// Pushes a parent join's key filter down to the input of this join that produces the filtered
+    /// columns. That input may safely drop a row early, because every joined row made from it would
+    /// fail the same filter.
     pub fn push_key_filter(&mut self, join: &HashJoin, filter: &KeyFilter) {
         let width = join.left.columns.len();
         let keeps_rights = matches!(join.kind, JoinKind::Right | JoinKind::Full);
@@ -244,8 +249,9 @@ impl HashJoinState {
         }
     }
 
-    /// If few left rows and many right rows are expected, buffers the left rows and pushes a filter
-    /// of their keys into the right side, which shrinks the hash table.
+    /// Reduces the hash table's size if the planner expects few left rows and many right rows. It
+    /// reads the left rows first, builds a Bloom filter of their join keys, and pushes that filter
+    /// down into the right input.
     fn filter_build_side(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let (left_rows, right_rows) = (join.left.estimate.rows, join.right.estimate.rows);
         let drops_rights =
@@ -347,8 +353,9 @@ impl HashJoinState {
             table.insert(key, row);
             if table.reservation.should_spill() {
                 if work.depth + 1 >= MAXIMUM_PARTITION_DEPTH {
-                    // These rows presumably share one key, so further partitioning would not
-                    // separate them.
+                    // At the maximum partition depth, keep the rows in memory, up to the hard
+                    // limit. They presumably all have the same key, so further partitioning would
+                    // not separate them.
                     if table.reservation.exceeds_hard_limit() {
                         return Err(out_of_memory(table.reservation.budget()));
                     }
@@ -452,7 +459,7 @@ impl HashJoinState {
     }
 }
 
-/// Moves the table's rows into partitions.
+/// Moves the rows of the in-memory hash table to spill partitions on disk.
 fn spill_table(
     table: &mut Table,
     join: &HashJoin,
@@ -493,8 +500,9 @@ fn left_hash(join: &HashJoin, row: &Row, scope: &Scope<'_>) -> SqlResult<u64> {
     Ok(hash_of(&borrowed_keys(&join.left_keys, row, scope)?))
 }
 
-/// Returns the hash and key of a right row; `None` if the key contains a NULL. The key is empty if
-/// it consists of plain columns.
+/// Returns the hash and the join key of a right row; `None` if the key contains a NULL. If the key
+/// consists of plain columns, an empty key is returned, because the values can be read from the row
+/// itself.
 fn built_key(
     table: &Table,
     join: &HashJoin,
@@ -513,14 +521,16 @@ fn built_key(
     Ok(Some((hash, stored)))
 }
 
-/// Rows with a NULL key match nothing, so any partition will do.
+/// The hash that selects a row's spill partition. A row with a NULL key (`None`) matches nothing,
+/// so it can go to any partition.
 fn partition_hash(key: Option<&(u64, Row)>) -> u64 {
     key.map_or(0, |(hash, _)| *hash)
 }
 
 /// A reusable row for evaluating the residual join condition on a pair of rows.
 struct Candidate {
-    /// As wide as both inputs. Only the columns that the condition reads are filled in.
+    /// A scratch row for evaluating the join condition: the left columns, then the right columns.
+    /// Only the columns that the condition reads are filled in.
     row: Row,
     from_left: Vec<usize>,
     from_right: Vec<usize>,
@@ -540,7 +550,8 @@ impl Candidate {
         Candidate { row, from_left, from_right }
     }
 
-    /// Evaluates the condition for `right` and the left row that is already filled in.
+    /// Evaluates the join condition for `right` and the current left row, whose columns the caller
+    /// has already copied into `self.row`.
     fn holds(&mut self, join: &HashJoin, right: &Row, scope: &Scope<'_>) -> SqlResult<bool> {
         let Some(condition) = &join.condition else {
             return Ok(true);
@@ -550,15 +561,16 @@ impl Candidate {
             self.row[column] = right[column - width].clone();
         }
         if join.kind == JoinKind::NullAwareAnti {
-            // For NOT IN, unknown counts as a match.
+            // For NOT IN, a condition that evaluates to NULL counts as a match.
             let value = evaluate_borrowed(condition, &self.row, scope)?;
             return Ok(!matches!(*value, Datum::Bool(false)));
         }
         is_true(condition, &self.row, scope)
     }
 
-    /// Joins a left row with the chain at `first`, and returns whether any row matched. The left
-    /// values are moved, not copied, into the result for the chain's last row.
+    /// Joins a left row with the right rows that have the same key, which form a linked list in
+    /// `rows` starting at `first`. Returns whether any row matched. For the last row of the list,
+    /// the values of `left` are moved into the output instead of being copied.
     fn join(
         &mut self,
         join: &HashJoin,

@@ -14,8 +14,8 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, BatchSize, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
-/// The join looks up one batch of left rows per round. A round ends early once its lookups have
-/// returned this many index entries.
+/// The index join works in rounds, each of which looks up one batch of left rows. A round ends
+/// early once its lookups have returned this many index entries.
 const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
 /// The number of index entries that a semi- or anti-join with a condition first reads for a left
 /// row. It tests these entries for a match before it reads more.
@@ -25,9 +25,9 @@ pub struct IndexJoinState {
     left: Input,
     ready: std::vec::IntoIter<Row>,
     done: bool,
-    /// The number of left rows per round.
+    /// The number of left rows whose index lookups are done together in one batch.
     size: BatchSize,
-    /// The last left row of the previous round, if not all of its matches were read.
+    /// The last left row of the previous batch of lookups, if some of its matches are still unread.
     unfinished: Option<Probe>,
 }
 
@@ -36,7 +36,7 @@ struct Probe {
     row: Row,
     ranges: std::vec::IntoIter<KeyRange>,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// Entries read so far.
+    /// The number of index entries that this lookup has read so far.
     read: usize,
     has_matched: bool,
 }
@@ -181,8 +181,9 @@ fn needs_one_match(join: &IndexJoin) -> bool {
 }
 
 impl Probe {
-    /// Reads until the round has `entries` entries, or until a semi- or anti-join should test for a
-    /// match. Returns `true` if the lookup is complete.
+    /// Continues the index lookup for one left row. Stops when `round`, the current batch of
+    /// lookups, has `entries` index entries, or when a semi- or anti-join should test the entries
+    /// so far for a match. Returns `true` if the lookup is complete.
     fn read_more(
         &mut self,
         join: &IndexJoin,
@@ -232,10 +233,11 @@ impl Probe {
     }
 }
 
-/// Joins the left rows of one round with the right rows found for them. `owners` holds the position
-/// of each right row's left row, in ascending order. The first left row may have matched in an
-/// earlier round, and the lookup for the last one may continue in the next round. Returns the
-/// joined rows, and whether the last left row has matched.
+/// Joins one batch of left rows with the right rows that the index lookups found for them. For each
+/// right row, `owners` holds the position of its left row; these positions are ascending.
+/// `first_has_matched` says that the first left row already matched in an earlier batch, and
+/// `last_continues` that the last one's lookup continues in the next batch. Returns the joined
+/// rows, and whether the last left row has matched.
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,

@@ -15,13 +15,17 @@ use types::{Datum, SqlResult};
 use crate::keys::hash_all;
 use crate::rows::RowCodec;
 
-/// With two bits set per key, about one in sixty rows without a match passes.
+/// The Bloom filter's size, in bits per key. Each key sets two bits, which gives about one false
+/// positive in sixty.
 const BITS_PER_KEY: usize = 16;
-/// Above this many keys (2 MiB), a filter is not worth its memory.
+/// The maximum number of keys in a Bloom filter, which then takes 2 MiB. A larger filter is not
+/// worth its memory.
 pub const KEYS_MAX: Threshold = Threshold::new(1 << 20, 2..=64);
-/// The filter's selectivity is measured on this many rows.
+/// The number of rows on which the Bloom filter's selectivity is measured. A filter that rejects
+/// too few of them is no longer applied.
 const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
-/// Up to this many hashes are also kept as a list, for direct lookups.
+/// If a join side has at most this many key hashes, the Bloom filter also keeps them as a list.
+/// Scans of system catalogs use the list to look up matching rows directly.
 const FEW_KEYS: Threshold = Threshold::new(64, 1..=8);
 
 /// A Bloom filter of the key hashes of one side of a join.
@@ -46,7 +50,7 @@ impl KeyBloomFilter {
         KeyBloomFilter { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
     }
 
-    /// The hashes themselves, if they are few.
+    /// The list of key hashes, if there were few enough to keep one.
     pub fn few(&self) -> Option<&[u64]> {
         self.few.as_deref()
     }
@@ -69,7 +73,7 @@ impl KeyBloomFilter {
     }
 
     fn count(&self, passes: bool) {
-        // Stop counting after the trial, so that the counters cannot overflow.
+        // Stop counting after the first `TRIAL_ROWS` rows, so that the counters cannot overflow.
         if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
             self.tested.fetch_add(1, Ordering::Relaxed);
             self.passed.fetch_add(u32::from(passes), Ordering::Relaxed);
@@ -91,7 +95,8 @@ impl KeyFilter {
         Some(KeyFilter { keys: Arc::clone(&self.keys), columns })
     }
 
-    /// Whether a stored row may have a match. The filter's columns are positions in `columns`.
+    /// Whether a stored row's join key may be in the Bloom filter. `columns` are the scan's output
+    /// columns, and `self.columns` holds the positions of the join key among them.
     pub fn passes(
         &self,
         columns: &[ScanColumn],
@@ -134,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn unselective_filter_is_disabled_after_trial() {
+    fn join_bloom_filter_is_disabled_if_it_rejects_few_rows() {
         let keys = KeyBloomFilter::new(1, [7].into_iter());
         for _ in 0..TRIAL_ROWS.get() as u32 {
             assert!(keys.is_selective());

@@ -12,7 +12,7 @@ use crate::node::{Batch, Node};
 pub struct LimitState {
     input: Node,
     counts: Option<Counts>,
-    /// Keys and row of the last row within the limit, for WITH TIES.
+    /// For WITH TIES: the last row within the limit, as a pair of its sort keys and the row itself.
     last: Option<(Row, Row)>,
     done: bool,
     expected_rows: Option<usize>,
@@ -23,7 +23,7 @@ struct Counts {
     left: Option<u64>,
 }
 
-/// The value of LIMIT (`None`: all) or OFFSET.
+/// Evaluates a LIMIT or OFFSET expression. `None` means that there is no limit or offset.
 pub(crate) fn row_count(
     expression: Option<&Expr>,
     context: &Context,

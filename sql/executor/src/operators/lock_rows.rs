@@ -25,7 +25,8 @@ impl LockRowsState {
         &mut self.input.node
     }
 
-    /// Under a LIMIT rows pass one at a time, so that those beyond it stay unlocked.
+    /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), rows are locked one
+    /// at a time, so that those beyond the limit stay unlocked.
     pub fn next(
         &mut self,
         input: &Plan,

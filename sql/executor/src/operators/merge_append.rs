@@ -15,9 +15,11 @@ use crate::node::{Batch, BatchSize, Input};
 pub struct MergeAppendState {
     inputs: Vec<Input>,
     order: SortOrder,
-    /// The next row of each input, with the input's position, in descending order.
+    /// The next row of each input, paired with the input's position. The list is sorted in reverse,
+    /// so the next row to return is the last.
     heads: Vec<(Keyed, usize)>,
-    /// The inputs that are missing from `heads` and have not ended; `None` before the first row.
+    /// The inputs whose next row must be read into `heads` before the merge can continue. `None`
+    /// until the first row is requested.
     to_read: Option<Vec<usize>>,
     size: BatchSize,
 }

@@ -28,7 +28,7 @@ pub struct MergeJoinState {
 struct Group {
     key: Option<Row>,
     rows: Vec<(Row, bool)>,
-    /// Held as long as the rows are.
+    /// The memory reservation for this group's rows. It is released when the group is dropped.
     _reservation: Option<Reservation>,
 }
 
@@ -124,7 +124,8 @@ impl MergeJoinState {
         Ok(())
     }
 
-    /// Discards the current group. A RIGHT or FULL join first emits its unmatched rows.
+    /// Discards the buffered right rows of the current join key. A RIGHT or FULL join first emits
+    /// those that had no match.
     fn flush_group(&mut self, join: &MergeJoin, output: &mut Batch) {
         let rows = std::mem::take(&mut self.group.rows);
         if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
@@ -159,7 +160,8 @@ impl MergeJoinState {
         }
     }
 
-    /// Reads the next group of right rows; `false` at the end.
+    /// Reads the next group of right rows with equal join keys. Returns `false` at the end of the
+    /// right input.
     fn load_group(&mut self, join: &MergeJoin, context: &Context) -> SqlResult<bool> {
         let Some((key, row)) = self.next_right(join, context)? else {
             self.group = Group::default();

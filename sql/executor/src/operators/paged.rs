@@ -89,11 +89,11 @@ pub struct PagedBuilder<T> {
 }
 
 pub struct Paged<T> {
-    /// The first elements.
+    /// The leading elements, which are kept in memory. Later elements go to `file`.
     memory: Vec<T>,
     reservation: Reservation,
     file: Option<SpillFile>,
-    /// The first position and the file offset of each page.
+    /// For each page in the spill file, the index of its first element and its offset in the file.
     pages: Vec<(usize, u64)>,
     /// Decoded pages with their first positions, most recently used first.
     cache: Mutex<VecDeque<(usize, Arc<[T]>)>>,
@@ -158,7 +158,7 @@ impl<T: Element> PagedBuilder<T> {
 }
 
 impl<T: Element> Paged<T> {
-    /// The list of `element(0)` to `element(count - 1)`.
+    /// Builds a list of `count` elements by calling `element` with each index from 0.
     pub fn from_fn(
         count: usize,
         context: &Context,
@@ -228,7 +228,8 @@ impl<T: Element> Paged<T> {
     }
 }
 
-/// The elements of a list, in order.
+/// An iterator that consumes a paged list and yields its elements in order, first from memory and
+/// then from disk.
 pub struct Drain<T> {
     memory: std::vec::IntoIter<T>,
     reader: Option<SpillReader>,

@@ -27,13 +27,14 @@ use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::scan::columns_of;
 use crate::rows::RowCodec;
 
-/// Enough parts per thread to balance the load when parts differ in size.
+/// A parallel scan is split into this many parts per thread, which is enough to balance the load
+/// when parts differ in size.
 const PARTS_PER_THREAD: usize = 16;
 /// The maximum size of the batches that helpers read ahead.
 const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
-/// A batch is closed above this size.
+/// A batch of a parallel scan ends once its rows take this many bytes.
 const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
-/// Rows in a full batch of a part.
+/// The maximum number of rows in one batch that a parallel scan reads.
 const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
 /// A batch ends after this many examined rows, so that a selective filter does not delay
 /// cancellation.
@@ -65,7 +66,7 @@ struct Read {
     bytes: usize,
     /// Examined rows, including those rejected by filters.
     looked_at: u64,
-    /// The cursor is not at its end.
+    /// Whether the cursor may have more rows.
     more: bool,
 }
 
@@ -85,7 +86,8 @@ impl RowReader {
     /// The next rows of a cursor.
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<Read> {
         let (mut batch, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-        // Visit few rows per call, because a single row can be as large as the batch limit.
+        // Read at most 128 rows between checks of the limits, because a single row can be as large
+        // as the byte limit of a batch.
         while batch.len() < PART_ROWS.get()
             && bytes < BATCH_BYTES.get()
             && looked_at < LOOKED_AT_MAX.get()
@@ -126,13 +128,15 @@ struct Shared {
     reader: RowReader,
     env: Arc<dyn Environment>,
     parts: Vec<Part>,
-    /// The position of the part that the statement is consuming.
+    /// The index in `parts` of the part whose batches the statement's thread is currently
+    /// returning.
     at: AtomicUsize,
     ahead_bytes: AtomicUsize,
     helpers: AtomicUsize,
     /// Rows examined since the last [`ParallelScan::take_looked_at`].
     looked_at: AtomicU64,
-    /// Every unfinished part has a reader.
+    /// Whether every unfinished part of the scan has been claimed by a thread, so that more helpers
+    /// would have no work.
     all_taken: AtomicBool,
     stopped: AtomicBool,
 }
@@ -145,7 +149,8 @@ struct Part {
 
 #[derive(Default)]
 struct PartState {
-    /// `None` while a thread reads the part, and after its end.
+    /// The cursor over this part of the scan. `None` while a thread has taken it to read, and once
+    /// the part has been read to its end.
     cursor: Option<Box<dyn ScanCursor>>,
     being_read: bool,
     batches: VecDeque<(SqlResult<PartBatch>, usize)>,
@@ -200,7 +205,8 @@ impl ParallelScan {
         Ok(Ok(scan))
     }
 
-    /// Starts helpers if there are unclaimed parts and room for read-ahead.
+    /// Starts helper threads if some parts of the scan are not yet claimed by a thread and the
+    /// read-ahead buffer has room.
     fn start_helpers(&self) {
         let shared = &self.shared;
         if shared.all_taken.load(Ordering::Relaxed)
@@ -279,12 +285,13 @@ impl Shared {
             || self.ahead_bytes.load(Ordering::Relaxed) >= AHEAD_BYTES.get()
     }
 
-    /// A helper's main loop: reads unclaimed parts until none is left or the read-ahead limit is
-    /// reached.
+    /// The main loop of a helper thread. It reads parts of the scan's key range that no other
+    /// thread has claimed, until none is left or the read-ahead limit is reached.
     fn help(&self) {
         while !self.should_pause() {
-            // Parts before `at` are finished. The statement's thread is reading part `at`, unless a
-            // helper claimed it first.
+            // Search for an unclaimed part from index `at`, the part that the statement's thread is
+            // consuming; earlier parts are finished. The statement's thread reads part `at` itself
+            // unless a helper claims it first.
             let from = self.at.load(Ordering::Relaxed);
             let free = self.parts.iter().skip(from).find_map(|part| {
                 let mut state = part.lock();

@@ -39,7 +39,8 @@ pub struct PartialProgram {
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
-    /// Set once a batch had too many groups.
+    /// Set once a batch had too many groups for partial aggregation to pay off. Later batches are
+    /// then passed on unaggregated.
     is_disabled: AtomicBool,
 }
 
@@ -48,7 +49,7 @@ pub struct PartialGroup {
     pub set: usize,
     pub hash: u64,
     pub keys: Row,
-    /// One for each aggregate.
+    /// The partial state of each aggregate.
     pub states: Vec<Row>,
 }
 
@@ -82,7 +83,8 @@ impl PartialProgram {
         }))
     }
 
-    /// Aggregates a batch; `None` if the batch should be returned as rows.
+    /// Aggregates one batch into partial groups. Returns `None` if the caller should pass the rows
+    /// on unaggregated instead.
     pub fn groups(&self, rows: &[Row]) -> SqlResult<Option<Vec<PartialGroup>>> {
         if self.is_disabled.load(Ordering::Relaxed) || rows.is_empty() {
             return Ok(None);
@@ -105,7 +107,8 @@ impl PartialProgram {
                     let group = &groups[*position];
                     group.0 == set && in_set.iter().all(|&key| same(&group.2[key], &keys[key]))
                 };
-                // Adjacent rows often belong to the same group.
+                // Try the previous row's group before the hash table, because adjacent rows often
+                // belong to the same group.
                 let (position, hash) = match last.filter(is_same_group) {
                     Some(position) => (Some(position), groups[position].1),
                     None => {
@@ -131,8 +134,8 @@ impl PartialProgram {
                 for (call, aggregate) in groups[position].3.iter_mut().zip(grouping.aggregates) {
                     match call.add(aggregate, row, &scope) {
                         Ok(_) => {}
-                        // Return the rows, so that the statement's thread hits the same error and
-                        // marks the group.
+                        // Give up on this batch and pass its rows on unaggregated. The statement's
+                        // thread then hits the same error and marks the row's group as failed.
                         Err(error) if grouping.marks(&error) => return Ok(None),
                         Err(error) => return Err(error),
                     }

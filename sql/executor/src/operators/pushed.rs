@@ -130,7 +130,8 @@ impl Comparison {
 }
 
 impl PushedProgram {
-    /// Returns `None` if the scan has no filter, or if the filter cannot be pushed down.
+    /// Compiles the scan's filter for evaluation in storage. Returns `None` if the scan has no
+    /// filter, or if the filter cannot be pushed down.
     pub fn new(scan: &Scan, codec: &Arc<RowCodec>) -> Option<PushedProgram> {
         let filter = scan.filter.as_ref().filter(|filter| is_pushable(filter))?;
         let conditions = match filter {
@@ -164,7 +165,8 @@ impl PushedProgram {
     }
 }
 
-/// A [`PushedProgram`] with the parameters of one run.
+/// A filter that storage evaluates: a [`PushedProgram`] together with the parameter values of one
+/// execution of the scan.
 pub struct PushedFilter {
     program: Arc<PushedProgram>,
     env: Arc<dyn Environment>,
@@ -173,9 +175,10 @@ pub struct PushedFilter {
     arrays: Arc<ArraySets>,
 }
 
-/// Longer lists are looked up by hash.
+/// The longest IN list that is searched linearly. A longer list is put into a hash set.
 const LIST_MAX: usize = 8;
-/// Longer constants are not sent to storage replicas.
+/// The maximum encoded size of a constant in a filter that is sent to remote storage. A comparison
+/// with a longer constant is not sent.
 const SENT_VALUE_BYTES: usize = 1 << 10;
 
 type PartialRow = SmallVec<[Datum; 12]>;
@@ -315,7 +318,8 @@ impl PushedFilter {
             fill(column)?;
         }
         if step.comparison.is_some() {
-            // A comparison rarely needs this fallback, so its columns are not precomputed.
+            // `step.columns` is not precomputed for a simple comparison, because such a step rarely
+            // falls back to general evaluation. Find and decode its columns now.
             let mut used = vec![false; program.columns.len()];
             mark_columns(&step.condition, &mut used);
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;

@@ -99,12 +99,13 @@ impl RecursiveState {
     }
 }
 
-/// Reads a working table, or the result of a WITH query.
+/// Reads the working table of a recursive query, or the buffered result of a WITH query.
 #[derive(Default)]
 pub struct BufferScanState {
     buffer: Option<Arc<RowBuffer>>,
     cursor: BufferCursor,
-    /// For a WITH query, the number of the chunk after `buffer`.
+    /// For a WITH query, whose result is buffered in numbered chunks: the number of the chunk to
+    /// read when `buffer` is exhausted.
     next_chunk: usize,
 }
 

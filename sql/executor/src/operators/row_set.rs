@@ -10,10 +10,11 @@ use crate::keys::{HashKey, KeySet, SortOrder};
 use crate::memory::{Reservation, row_bytes};
 use crate::spill::SpillFile;
 
-/// The hash of every `SAMPLE_ROWS`th row of the list stays in memory, as a sparse index.
+/// A spilled set is a sorted list of rows on disk. The hash of every `SAMPLE_ROWS`th row stays in
+/// memory, as a sparse index into that list.
 const SAMPLE_ROWS: usize = 32;
-/// The set spills a sorted run only once it holds the memory budget divided by this number, even if
-/// other operators have exhausted the budget. This limits the number of spill files.
+/// The set spills to disk only when its size reaches the memory budget divided by this number, even
+/// if other operators have exhausted the budget. This limits the number of spill files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
 
 pub struct RowSetBuilder {
@@ -36,7 +37,7 @@ impl RowSetBuilder {
         }
     }
 
-    /// `row` is normalized.
+    /// Adds a row to the set. Its values must already be normalized for use as a hash key.
     pub fn insert(&mut self, row: Row, context: &Context) -> SqlResult<()> {
         let (bytes, held) = (row_bytes(&row) + 32, &mut self.reservation);
         if self.keys.insert(HashKey::new(row)) {
@@ -74,7 +75,8 @@ impl RowSetBuilder {
     }
 }
 
-/// A row of the sorted list ends with its hash.
+/// Splits a row of the spilled, hash-sorted list into its hash, which is stored as the last value,
+/// and its other values.
 fn split_hash(row: &[Datum]) -> (i64, &[Datum]) {
     let [values @ .., Datum::Int8(hash)] = row else { unreachable!("appended by `finish`") };
     (*hash, values)

@@ -56,18 +56,18 @@ pub struct ScanState {
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
     groups: Vec<PartialGroup>,
-    /// The number of rows that `groups` summarize.
+    /// The number of input rows that were aggregated into `groups`.
     grouped: usize,
-    /// Reserves the memory of a bitmap's keys.
+    /// The memory reservation for the row keys that a bitmap scan has collected.
     held: Option<Reservation>,
     /// The search in an approximate index.
     search: Option<Search>,
-    /// Set once the vector search has read all lists of the index and found too few rows. The scan
-    /// then returns the rows that the index does not contain.
+    /// Set once a vector search has read the whole index and still found too few rows. The scan
+    /// then continues with the table's rows that have no entry in the vector index.
     is_beyond_lists: bool,
     /// Examined rows not yet reported to the statistics.
     unreported_rows: u64,
-    /// Rows looked at since a scan of the whole table began.
+    /// The number of rows examined since the current sequential scan of the whole table began.
     scanned_rows: u64,
 }
 
@@ -151,8 +151,8 @@ impl ScanState {
         Ok(())
     }
 
-    /// Returns the next batch. An empty batch signals that [`ScanState::partial_groups`] has
-    /// results.
+    /// Returns the next batch of rows. An empty batch tells the caller to fetch partially
+    /// aggregated groups from [`ScanState::partial_groups`] instead.
     pub fn next(&mut self, scan: &Scan, context: &Context) -> SqlResult<Option<Batch>> {
         let begins = !self.started;
         if begins {
@@ -443,7 +443,7 @@ pub(crate) fn fetch_rows(
     Ok((keys, values))
 }
 
-/// The scan's columns of a stored row.
+/// Decodes the columns that `scan` returns from a stored row's key and value.
 pub(crate) fn stored_row(
     scan: &Scan,
     codec: &RowCodec,

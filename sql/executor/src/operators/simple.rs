@@ -24,7 +24,9 @@ impl ValuesState {
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
-        // `routines` includes the functions that subqueries call.
+        // A volatile user-defined function must see the rows written before it runs, so end the
+        // batch before a row that may call one. A subquery may call one if the statement uses any
+        // routine, since `routines` includes those called in subqueries.
         let has_routines = !context.statement().routines.is_empty();
         let sees_earlier_rows = |expression: &Expr| {
             calls_volatile_routine(expression) || has_routines && has_subplan(expression)
@@ -46,7 +48,7 @@ impl ValuesState {
 
 pub struct FilterState {
     input: Input,
-    /// The cached result of a one-time condition.
+    /// The cached result of a condition that does not depend on the row and is evaluated only once.
     passes: Option<bool>,
 }
 
@@ -122,7 +124,8 @@ pub(crate) fn project(
 pub struct AppendState {
     nodes: Vec<Node>,
     current: usize,
-    /// The inputs that survive run-time partition pruning, once it has run.
+    /// For each input, whether run-time partition pruning kept it. `None` until the pruning has
+    /// run.
     kept: Option<Vec<bool>>,
 }
 

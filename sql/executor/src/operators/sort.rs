@@ -15,7 +15,7 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input, Node};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
-/// The maximum number of runs in one merge.
+/// The maximum number of sorted spill files that are merged at once.
 const MERGE_FAN_IN: Threshold = Threshold::new(64, 2..=4);
 
 /// The evaluated sort keys of a row, and the row. See [`SortOrder::keys`].
@@ -25,7 +25,8 @@ pub struct SortState {
     input: Input,
     sorted: Option<Sorted>,
     order: Option<SortOrder>,
-    /// The first row of the next group of a presorted input.
+    /// For a presorted input, which is sorted in groups of rows with equal leading keys: the first
+    /// row of the next group, already read from the input.
     ahead: Option<Keyed>,
     input_is_done: bool,
 }
@@ -146,7 +147,8 @@ impl SortState {
     }
 }
 
-/// Opens a merge of all `runs`, after as many merge passes as [`MERGE_FAN_IN`] requires.
+/// Opens a merge of the sorted spill files `runs`. If there are more than [`MERGE_FAN_IN`], they
+/// are first merged into fewer files.
 pub(super) fn merge_runs(
     runs: Vec<SpillFile>,
     keys: &[SortKey],
@@ -200,7 +202,7 @@ pub(super) fn append_run(
     Ok(())
 }
 
-/// A run that is being merged, with its current row decoded.
+/// A cursor over one sorted spill file during the merge. It holds the file's current row, decoded.
 struct RowCursor {
     reader: SpillReader,
     key_columns: usize,
@@ -217,11 +219,12 @@ impl Cursor for RowCursor {
     }
 }
 
-/// A stable merge of sorted runs of rows.
+/// A stable merge of the rows of several sorted spill files.
 pub(super) struct RowMerge(Merge<RowCursor>);
 
 impl RowMerge {
-    /// The first `key_columns` values of each stored row are its sort keys.
+    /// Merges sorted spill files. The first `key_columns` values of each row in the files are its
+    /// sort keys.
     pub fn new(runs: &[SpillFile], key_columns: usize) -> RowMerge {
         RowMerge(Merge::new(runs.iter().map(|run| RowCursor {
             reader: run.reader(),

@@ -27,7 +27,8 @@ enum Ready {
     Runs(Box<Runs>),
 }
 
-/// The merge of the spilled runs, which may contain more rows than the limit.
+/// The state of merging the sorted spill files. Together the files may hold more rows than the
+/// limit.
 struct Runs {
     merge: RowMerge,
     order: SortOrder,
@@ -122,7 +123,8 @@ impl TopNState {
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
-        // With presorted input, reading can stop after the group that contains row number `count`.
+        // If the input is already sorted by the leading keys, reading can stop once those keys
+        // change after row number `count`.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

@@ -24,19 +24,22 @@ pub struct Search {
     /// The key ranges of the lists that are not read yet.
     lists: VecDeque<(Bytes, Bytes)>,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// The number of lists that must still be read, even if enough rows are found.
+    /// The number of lists at the front of `lists` that must be read even if enough rows have
+    /// already been found.
     least: usize,
-    /// Rows still wanted.
+    /// The number of rows that the search still has to find.
     wanted: u64,
     class: VectorClass,
     /// The position of the vector among the scan's columns.
     column: usize,
-    /// The row keys seen so far, if entries may be stale or duplicated.
+    /// The keys of the rows already read, used to skip duplicates. Set only if the index may hold
+    /// stale or duplicate entries.
     seen: Option<HashSet<Bytes>>,
 }
 
 impl Search {
-    /// Returns `None` if the index cannot be used: the query vector or the limit is NULL.
+    /// Starts a nearest-neighbour search in a vector index. Returns `None` if the index cannot be
+    /// used because the query vector or the limit is NULL.
     pub fn begin(
         scan: &Scan,
         nearest: &Nearest,
@@ -85,9 +88,10 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// Queues the index's lists in order of their distance from `vector`. The nearest lists must be
-    /// read, and are queued with the other mandatory lists. The remaining lists go to the end of
-    /// the queue, and are read only if too few rows were found.
+    /// Queues the index's lists for reading, nearest to `vector` first. The nearest ones, as many
+    /// as the search effort requires, are always read, so they join the first `self.least` lists of
+    /// the queue. The others go to the end of the queue, and are read only if too few rows were
+    /// found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {
@@ -105,13 +109,14 @@ impl Search {
         self.wanted == 0
     }
 
-    /// Whether the row has a vector that belongs in a list.
+    /// Whether the row has an entry in the vector index. It has none if its vector is NULL or
+    /// cannot be indexed with the index's distance function.
     pub fn is_listed(&self, row: &Row) -> bool {
         matches!(row.get(self.column), Some(Datum::Vector(vector)) if self.class.prepared(vector).is_some())
     }
 
-    /// Reads rows of the next list into an empty batch. Returns `false` once enough rows or all
-    /// lists have been read.
+    /// Fills the empty `batch` with rows from the vector index's next list (one cluster of
+    /// vectors). Returns `false` once enough rows or all lists have been read.
     pub fn read_more(
         &mut self,
         scan: &Scan,

@@ -1,8 +1,8 @@
 //! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed.
 //!
-//! A correlated subquery scans the same catalog again for every outer row. So the second large scan
-//! of a catalog keeps its rows for the statement, and later ones look them up by hash: with the
-//! scan's equalities, or with the keys of the join above it.
+//! A correlated subquery scans the same catalog again for every outer row. To make that cheap, the
+//! second large scan of a catalog caches its rows for the rest of the statement. Later scans look
+//! up the cached rows by hash, using the scan's equality conditions or the keys of the parent join.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::evaluate::{evaluate, holds};
 use crate::keys::{FastMap, hash_all};
 use crate::node::{BATCH_ROWS, Batch};
 
-/// A scan that produces at most this many rows is assumed to be a key lookup, and does not lead to
-/// caching.
+/// A system catalog is cached for the rest of the statement only after a scan of it has produced
+/// more than this many rows. A smaller scan is assumed to be a cheap key lookup.
 const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
 /// The catalogs whose rows depend only on the statement's catalog snapshot.
 const STABLE_CATALOGS: [&str; 17] = [
@@ -112,7 +112,8 @@ impl VirtualScanState {
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
-    /// Returns a superset of the rows that satisfy `equals` and the join's keys.
+    /// Reads the rows of a virtual relation. The result includes every row that satisfies the
+    /// `equals` conditions and the key filter of a parent join, and may include other rows.
     fn read(
         &self,
         relation: &Relation,

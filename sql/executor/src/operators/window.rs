@@ -1,6 +1,6 @@
-//! Window functions. Each partition is read completely, then every call is computed for each row.
-//! If few rows are expected and the calls have bounded lookahead, they are instead computed over
-//! growing prefixes of the partition.
+//! Window functions. Normally each partition is read completely, and then every call is computed
+//! for each row. If few result rows are expected, and each call reads only a bounded number of rows
+//! past the current one, the calls are instead computed over growing prefixes of the partition.
 //!
 //! An aggregate over a frame with a fixed start accumulates incrementally. For a moving start, rows
 //! are removed from the accumulator if it supports that; otherwise each frame is recomputed. Data
@@ -26,23 +26,26 @@ use crate::node::{BATCH_ROWS, Batch, Input};
 pub struct WindowState {
     input: Input,
     ahead: Option<(HashKey, Row)>,
-    /// The rows of a partition, and each call's results for them.
+    /// The rows of one window partition that are ready to be returned, and the results of each
+    /// window function for these rows.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
-    /// Set if results are computed over growing prefixes of a partition instead of over the whole
-    /// partition. Holds the lookahead of the calls and the length of the next prefix.
+    /// Set if results are returned before the whole partition has been read, by computing them over
+    /// growing prefixes of it. Holds how far beyond the current row the window functions read, and
+    /// the length of the next prefix.
     early: Option<(Lookahead, usize)>,
     prefix: Option<PartitionPrefix>,
 }
 
-/// The prefix of a partition that has not been read to its end.
+/// The rows read so far of a window partition that has not been read to its end.
 struct PartitionPrefix {
     key: HashKey,
     rows: Paged<Row>,
     yielded: usize,
 }
 
-/// The growth factor from one prefix of a partition to the next.
+/// When window functions are computed over growing prefixes of a partition, each prefix is this
+/// many times longer than the previous one.
 const GROWTH: usize = 8;
 
 impl WindowState {
@@ -196,7 +199,7 @@ fn find_peer_groups(
     Ok(Partition { rows, keys, group_of, starts, descending })
 }
 
-/// One call's value for each row of the partition.
+/// Computes one window function call for each row of the partition.
 fn compute(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Paged<Datum>> {
     if let FunctionBody::Aggregate(definition) = call.function.body {
         return aggregate(call, definition, partition, context);
@@ -274,7 +277,7 @@ fn ntile(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResu
     })
 }
 
-/// lag and lead.
+/// Computes `lead` (if `forward`) or `lag` for each row of the partition.
 fn shift(
     call: &WindowCall,
     partition: &Partition,
@@ -324,7 +327,7 @@ fn nth_not_null(
     Ok(None)
 }
 
-/// first_value, last_value and nth_value.
+/// Computes `first_value`, `last_value` or `nth_value` for each row of the partition.
 fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResult<Paged<Datum>> {
     let frames = Frames::new(&call.frame, context)?;
     let values = first_arguments(call, partition, context)?;
@@ -378,7 +381,7 @@ fn aggregate_inputs(
     })
 }
 
-/// An aggregate that follows a moving frame.
+/// The state of an aggregate used as a window function, updated incrementally as the frame moves.
 struct MovingAggregate<'a> {
     call: &'a WindowCall,
     definition: &'static AggregateDef,
@@ -461,7 +464,8 @@ fn aggregate(
             }
             return moving.accumulator.result(context.env());
         }
-        // Peers often share a frame, and so the result.
+        // Reuse the previous result if the frame is unchanged, as it often is for rows with equal
+        // ORDER BY keys.
         if let Some((_, value)) = last.as_ref().filter(|(frame, _)| *frame == whole) {
             return Ok(value.clone());
         }

@@ -18,9 +18,10 @@ pub struct Partition {
     pub rows: Paged<Row>,
     /// The first ORDER BY key of each row, for RANGE offsets.
     pub keys: Paged<Datum>,
-    /// Per row, the number of its peer group.
+    /// For each row, the number of its peer group (the rows with equal ORDER BY keys).
     pub group_of: Paged<usize>,
-    /// The first row of each peer group, then the number of rows.
+    /// The index of the first row of each peer group, followed by the total number of rows as an
+    /// end marker.
     pub starts: Paged<usize>,
     pub descending: bool,
 }
@@ -40,7 +41,7 @@ impl Partition {
     }
 }
 
-/// The frames of one call over one partition.
+/// Computes the window frames of one window function call for the rows of one partition.
 pub struct Frames<'a> {
     frame: &'a Frame,
     start: Offset,
@@ -54,7 +55,8 @@ enum Offset {
 }
 
 impl<'a> Frames<'a> {
-    /// Offsets are computed once: they refer to no column.
+    /// Evaluates the frame's start and end offsets. This is done only once, because offsets cannot
+    /// refer to columns.
     pub fn new(frame: &'a Frame, context: &Context) -> SqlResult<Frames<'a>> {
         Ok(Frames {
             frame,
@@ -67,7 +69,7 @@ impl<'a> Frames<'a> {
         self.frame.exclusion != FrameExclusion::NoOthers
     }
 
-    /// The frame of a row before exclusion.
+    /// The window frame of a row, before the EXCLUDE clause is applied.
     pub fn whole(
         &self,
         partition: &Partition,
@@ -79,7 +81,8 @@ impl<'a> Frames<'a> {
         Ok(start..end.max(start))
     }
 
-    /// The frame of a row as ranges that skip the excluded rows.
+    /// Returns the row's window frame `whole` without the rows that the EXCLUDE clause removes, as
+    /// a list of ranges.
     pub fn parts(
         &self,
         partition: &Partition,
@@ -231,13 +234,15 @@ fn range_edge(
     let key = &*partition.keys.get(row)?;
     let peers = partition.peers(row)?;
     if key.is_null() {
-        // The frame of a NULL key is its peer group.
+        // If the current row's ORDER BY key is NULL, its frame ends at the edge of its peer group,
+        // whatever the offset.
         return Ok(if is_start { peers.start } else { peers.end });
     }
     let grows = following != partition.descending;
     let function = if grows { &functions.add } else { &functions.subtract };
     let arguments = [key.clone(), offset.clone()];
-    // Time arithmetic wraps around at midnight, but a frame must not.
+    // Add the offset to a time of day without the usual wraparound at midnight, because a frame
+    // must not wrap.
     let shifted = |time: i64, by: &types::Interval| {
         let by = by.microseconds.clamp(-2 * DAY_MICROSECONDS, 2 * DAY_MICROSECONDS);
         if grows { time + by } else { time - by }
@@ -251,7 +256,7 @@ fn range_edge(
     };
     let bound = match bound {
         Ok(bound) => Some(bound),
-        // On overflow, the bound lies beyond all values.
+        // If adding the offset overflows, the frame's bound lies beyond all values.
         Err(error)
             if [sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, sqlstate::DATETIME_FIELD_OVERFLOW]
                 .contains(&error.sqlstate()) =>
@@ -268,8 +273,9 @@ fn range_edge(
         return Ok(if following { last } else { first });
     };
     if is_nan(&bound) && !is_nan(key) {
-        // The bound is infinity minus infinity. Every number is within an infinite offset of the
-        // key, so the frame covers all keys except NaN, which sorts above all numbers.
+        // The frame's bound is infinity minus infinity, which is NaN. Every number is within an
+        // infinite offset of the key, so the frame covers all keys except NaN, which sorts above
+        // all numbers.
         let edge = keys.partition_point(first..last, |key| is_nan(key) == partition.descending)?;
         let numbers = if partition.descending { edge..last } else { first..edge };
         return Ok(if is_start { numbers.start } else { numbers.end });
@@ -282,7 +288,8 @@ fn range_edge(
     keys.partition_point(first..last, before)
 }
 
-/// `date ± interval` is a timestamp: compares a key with a bound of a wider type.
+/// Compares an ORDER BY key with a bound of a RANGE frame. The bound can have a wider type than the
+/// key, because `date ± interval` is a timestamp.
 fn compare_to_bound(key: &Datum, bound: &Datum) -> Ordering {
     match (key, bound) {
         (Datum::Date(days), Datum::Timestamp(bound) | Datum::TimestampTz(bound)) => {

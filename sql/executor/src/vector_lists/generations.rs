@@ -25,23 +25,26 @@ use crate::environment::ReadRequest;
 
 const STATE: u8 = 2;
 const GENERATION: u8 = 3;
-/// Smaller tables are searched exactly, because centres trained on so few rows would not fit later
-/// data.
+/// The minimum number of rows for training the centres of a vector index. A smaller table is
+/// searched exactly, because centres trained on so few rows would not fit later data.
 pub const TRAINING_ROWS_MIN: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The generation that entries are moved to.
+    /// The number of the newest generation of centres. The background job moves index entries into
+    /// its lists.
     pub current: u32,
-    /// Whether the previous generation still has entries.
+    /// Whether entries of the index's previous generation (its lists before the last retraining)
+    /// still exist.
     pub has_previous: bool,
-    /// The number of rows when the current generation was trained.
+    /// The number of rows in the table when the current centres were trained.
     pub trained_rows: u64,
     /// The number of entries moved to the current generation, including stale ones.
     pub entries: u64,
 }
 
-/// The centres of one generation, and the prefix of its keys.
+/// One generation of a vector index: the cluster centres from one training, and the key prefix
+/// under which they and their entries are stored.
 pub struct Generation {
     pub prefix: Vec<u8>,
     pub lists: Lists,
@@ -55,7 +58,8 @@ pub fn generation_prefix(index: &[u8], number: u32) -> Vec<u8> {
     [index, &[GENERATION], &number.to_be_bytes()].concat()
 }
 
-/// Whether a key of a vector index is written by the background job rather than by transactions.
+/// Whether this key of a vector index is written by the index's background job, rather than by
+/// transactions that write rows.
 pub fn is_background_key(key: &[u8]) -> bool {
     key.get(PREFIX_BYTES).is_some_and(|kind| *kind > ENTRY)
 }
@@ -80,7 +84,8 @@ impl State {
         })
     }
 
-    /// The generations that have entries, the current one first.
+    /// Reads the generations of the vector index that have entries: the current one, then the
+    /// previous one if its entries still exist.
     pub fn generations(
         &self,
         class: VectorClass,
@@ -97,7 +102,8 @@ impl State {
 }
 
 impl Generation {
-    /// The key of the entry for a row with this vector; `None` if the vector belongs in no list.
+    /// The key of the index entry for a row with this vector, where `suffix` is the row's key
+    /// without its prefix. Returns `None` if the vector is not indexed.
     pub fn entry_key(&self, vector: &[f32], suffix: &[u8]) -> Option<Bytes> {
         let list = list_prefix(&self.prefix, self.lists.list_of(vector)?);
         Some([&list[..], suffix].concat().into())

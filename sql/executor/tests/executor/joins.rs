@@ -141,12 +141,12 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
 }
 
 #[test]
-fn joins_match_reference() {
+fn join_operators_match_reference_implementation() {
     check(64 << 20, &[(0, 0), (0, 5), (5, 0), (40, 60), (300, 20)], 12);
 }
 
 #[test]
-fn spilled_joins_match_reference() {
+fn spilled_joins_match_reference_implementation() {
     check(40_000, &[(700, 700)], 400);
 }
 

@@ -92,7 +92,7 @@ fn delete(target: &Target, filter: Option<Expr>, env: &Arc<MemoryEnv>) -> Result
     Ok(affected)
 }
 
-/// `t (id primary key, u unique, v, index on v)`.
+/// Builds the test table `t (id PRIMARY KEY, u UNIQUE, v)` with an index on `v`.
 fn simple() -> (Arc<Relation>, Target) {
     let relation = Arc::new(table(
         5000,
@@ -131,7 +131,8 @@ fn writes_maintain_index_entries() {
     assert_eq!(classes, vec![Some(ConflictClass::NonKeyUpdate), None, None]);
     env.end_statement();
 
-    // A primary key change deletes and inserts the row, both exclusively.
+    // Changing the primary key deletes the old row and inserts a new one. Both writes have the
+    // exclusive conflict class.
     assert_eq!(update(&target, is(0, 2), vec![(0, constant(9))], &env).expect("valid"), 1);
     let classes: Vec<_> = env.writes.lock().iter().take(2).map(|write| write.class).collect();
     assert_eq!(classes, vec![Some(ConflictClass::Exclusive); 2]);
@@ -241,7 +242,7 @@ fn on_conflict_does_nothing_or_updates_once() {
     let update = || OnConflict {
         arbiters: vec![0],
         action: ConflictAction::Update {
-            // Existing v plus proposed v.
+            // Set `v` to the existing row's `v` plus `EXCLUDED.v`.
             assignments: vec![(2, call(&ADD, column(2), column(5)))],
             condition: None,
         },
@@ -285,7 +286,7 @@ fn update_changes_each_row_once() {
     assert_eq!(shown(&rows), shown(&[ints(&[1, 0])]));
 }
 
-/// `parent (id primary key, u unique)`, `child (id primary key, parent references parent)`.
+/// Builds two test tables: `parent`, and `child` with a foreign key that references it.
 fn family(on_delete: ReferentialAction, deferred: bool) -> (Target, Target) {
     let parent = Arc::new(table(
         6000,
@@ -345,7 +346,7 @@ fn populated(on_delete: ReferentialAction) -> (Target, Target, Arc<MemoryEnv>) {
 }
 
 #[test]
-fn foreign_key_requires_and_key_shares_parent() {
+fn foreign_key_insert_requires_parent_and_registers_key_share_check() {
     let (_, child, env) = populated(ReferentialAction::NoAction);
     let error = insert(&child, &[ints(&[20, 5])], &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");

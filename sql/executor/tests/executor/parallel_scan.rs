@@ -71,7 +71,7 @@ fn parallel_scan_preserves_key_order() {
 }
 
 #[test]
-fn dropped_scan_stops_helper_threads() {
+fn dropped_parallel_scan_stops_helper_threads() {
     let (relation, env) = filled(64 << 20);
     let statement = statement(scan(&relation, Direction::Ascending, None), StatementKind::Select);
     let shared: Arc<dyn Environment> = Arc::clone(&env) as Arc<dyn Environment>;
@@ -81,7 +81,8 @@ fn dropped_scan_stops_helper_threads() {
         seen += execution.next_batch(1000).expect("valid").expect("there is more").len();
     }
     drop(execution);
-    // Helpers hold the environment as long as they run.
+    // Each running helper thread holds a reference to `env`, so wait until only this test's
+    // reference is left.
     let started = std::time::Instant::now();
     while Arc::strong_count(&env) > 1 {
         assert!(started.elapsed().as_secs() < 60, "a helper thread is still running");
@@ -90,7 +91,7 @@ fn dropped_scan_stops_helper_threads() {
 }
 
 #[test]
-fn helper_error_is_returned_in_scan_order() {
+fn parallel_scan_returns_helper_thread_error_in_scan_order() {
     let (relation, env) = filled(64 << 20);
     let codec = RowCodec::new(&relation).expect("valid");
     let broken = codec.row_key(&ints(&[40_000, 0]), || unreachable!()).expect("valid");
@@ -122,8 +123,8 @@ fn probe_side_key_filter_preserves_join_results() {
         let rows: Vec<types::Row> = wanted.iter().map(|&key| ints(&[key])).collect();
         let mut left = scan(&relation, Direction::Ascending, None);
         if nested {
-            // Adds a semi-join that keeps all rows, through which the outer join's key filter must
-            // be pushed.
+            // Insert a semi-join that keeps all rows. The join above it must then push its key
+            // filter through this semi-join to reach the scan.
             let keys: Vec<types::Row> = (0..ROWS / 2).map(|key| ints(&[key])).collect();
             left = plan(
                 Operator::HashJoin(Box::new(HashJoin {
@@ -215,7 +216,8 @@ fn partial_aggregation_matches_serial_aggregation() {
         let rows: Vec<types::Row> =
             (0..ROWS).map(|number| ints(&[number / divisor, number % 3, number])).collect();
         let mut expected = Vec::new();
-        // The smaller budget fits the read-ahead, but not all groups.
+        // The 9 MiB budget has room for the parallel scan's read-ahead buffer, but not for all
+        // groups.
         for budget in [64 << 20, 9 << 20] {
             let env = MemoryEnv::new(budget);
             for row in &rows {
@@ -254,7 +256,7 @@ fn partial_aggregation_matches_serial_aggregation() {
                     let alone = query(build(values(&rows)), &MemoryEnv::new(256 << 20));
                     expected.push(sorted(&alone.expect("valid")));
                 }
-                // `assert_eq!` would print too many rows.
+                // Use `assert!`, because a failing `assert_eq!` would print too many rows.
                 assert!(sorted(&found) == expected[number], "{divisor} {budget} {number}");
             }
         }

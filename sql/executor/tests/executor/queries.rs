@@ -204,7 +204,7 @@ fn select_list_set_functions_run_in_lockstep() {
 }
 
 #[test]
-fn query_resumes_between_batches() {
+fn suspended_query_execution_resumes_at_next_batch() {
     fn assert_send<T: Send>(_: &T) {}
     let env: Arc<dyn Environment> = small() as Arc<dyn Environment>;
     let statement = statement(series_plan(1, 1000), StatementKind::Select);
@@ -223,7 +223,7 @@ fn query_resumes_between_batches() {
 }
 
 #[test]
-fn index_joins_match_reference() {
+fn index_joins_match_reference_implementation() {
     let relation = Arc::new(table(
         5100,
         "t",

@@ -1,4 +1,4 @@
-//! SQL text through parser, planner and executor over tables in memory.
+//! Tests that run SQL text through the parser, the planner and the executor, over in-memory tables.
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl Catalog {
         }
     }
 
-    /// The rows as text, one line a row, in order.
+    /// Runs `sql` and returns the result rows in order, each as one line of text.
     fn run(&self, sql: &str) -> Vec<String> {
         let parsed = syntax::parse(sql).unwrap_or_else(|_| panic!("parse {sql}"));
         let mut rows = Vec::new();

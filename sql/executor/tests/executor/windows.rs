@@ -43,7 +43,8 @@ fn expected(
                 _ => None,
             },
         };
-        // NULL keys sort last, and count as farther from any other key than any offset.
+        // NULL keys sort last. Treat the distance between a NULL key and any other key as larger
+        // than every offset.
         let far = if key(place).is_none() { i64::MAX } else { i64::MIN };
         let is_null_peer =
             mode == FrameMode::Range && key(place).is_none() && key(current).is_none();
@@ -107,7 +108,7 @@ fn window(rows: &[Row], calls: Vec<WindowCall>) -> Plan {
 }
 
 #[test]
-fn window_frames_match_reference() {
+fn window_frames_match_reference_implementation() {
     let rows = random_rows(120, 3, 6);
     let env = MemoryEnv::new(64 << 20);
     let edges = [

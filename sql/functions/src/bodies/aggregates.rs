@@ -155,7 +155,8 @@ enum IntegerResult {
     Average,
 }
 
-/// Sums of integers cannot overflow 128 bits: that would take 2^64 rows.
+/// The accumulator for sums of integers. Its 128-bit sum cannot overflow, because that would take
+/// 2^64 rows.
 struct IntegerSum {
     sum: i128,
     rows: i64,
@@ -352,8 +353,8 @@ impl Accumulator for IntervalSum {
     }
 }
 
-/// `min` (`wanted` is `Less`), `max` (`Greater`) and `any_value` (`Equal`), which keeps the first
-/// value.
+/// The accumulator of `min` (`wanted` is `Less`), `max` (`Greater`) and `any_value` (`Equal`).
+/// `any_value` keeps the first value.
 struct MinMax {
     value: Datum,
     wanted: Ordering,

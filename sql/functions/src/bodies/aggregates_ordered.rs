@@ -194,8 +194,8 @@ impl Accumulator for Hypothetical {
                 .map(|(column, (item, direct))| {
                     let bits = self.orders >> (2 * column.min(31));
                     let (is_descending, nulls_first) = (bits & 1 != 0, bits & 2 != 0);
-                    // `compare` sorts NULL last. NULLS FIRST reverses a comparison with NULL; DESC
-                    // reverses the others.
+                    // `compare` sorts ascending with NULL last. If exactly one of the two values is
+                    // NULL, only NULLS FIRST reverses the result. Otherwise only DESC reverses it.
                     let by_null = item.is_null() != direct.is_null();
                     let order = compare(item, direct);
                     if (by_null && nulls_first) || (!by_null && is_descending) {

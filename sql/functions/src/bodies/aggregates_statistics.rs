@@ -8,10 +8,10 @@ use crate::bodies::arithmetic::float_overflow;
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
-/// The largest scale whose square is exact, since a product keeps only 16,383 digits after the
-/// point.
+/// The largest scale of a `numeric` that can be squared exactly, since a product keeps only 16,383
+/// digits after the point.
 const EXACT_SQUARE_SCALE: u16 = 8_191;
-/// The most digits that a quotient has after the point.
+/// The maximum number of digits after the decimal point in the result of a `numeric` division.
 const QUOTIENT_SCALE: i32 = 1_000;
 
 /// Exact variance and standard deviation, from the count, the sum and the sum of squares.
@@ -22,8 +22,8 @@ pub(super) struct NumericVariance {
     origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
-    /// A power of ten that scales all distances, once a distance has too many fractional digits to
-    /// be squared exactly.
+    /// A power of ten by which every value's distance from `origin` is scaled. It is set once a
+    /// distance has too many fractional digits to be squared exactly.
     factor: Option<Numeric>,
     sample: bool,
     root: bool,
@@ -91,7 +91,8 @@ impl Accumulator for NumericVariance {
                 .div(&divisor.mul(factor)?.mul(factor)?)?,
         };
         let result = if self.root {
-            // The root has the scale of the variance. Extra digits avoid rounding twice.
+            // Round the square root to the scale of the variance. It is computed with 20 extra
+            // digits to avoid double-rounding errors.
             let scale = i32::from(variance.scale());
             variance.round(scale + 20)?.sqrt()?.round(scale)?
         } else {

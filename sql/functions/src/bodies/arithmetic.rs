@@ -1,5 +1,5 @@
-//! Arithmetic of the integer and floating-point types, and the casts among them. Functions are
-//! named as `pg_proc.prosrc`.
+//! Arithmetic of the integer and floating-point types, and the casts among them. Each Rust function
+//! is named after the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
@@ -150,7 +150,8 @@ macro_rules! bit_functions {
     )*};
 }
 
-// The shift count is taken modulo the width, as in PostgreSQL on common CPUs.
+// Bitwise operators on integers. A shift count is taken modulo the type's bit width, as in
+// PostgreSQL on common CPUs.
 bit_functions! {
     int2and: narrow2, left, right => left & right;
     int4and: narrow4, left, right => left & right;

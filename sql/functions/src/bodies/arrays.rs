@@ -1,4 +1,5 @@
-//! Array functions. Functions are named as `pg_proc.prosrc`.
+//! Array functions. Each is named after the PostgreSQL C function that it implements
+//! (`pg_proc.prosrc`).
 
 use types::compare::compare_as;
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
@@ -9,7 +10,7 @@ use crate::bodies::arguments::{
 use crate::context::EvalContext;
 use crate::input_output::output;
 
-/// As in PostgreSQL.
+/// The maximum number of dimensions of an array, as in PostgreSQL.
 const MAXIMUM_DIMENSIONS: usize = 6;
 
 #[cold]
@@ -101,11 +102,12 @@ fn check_bounds(dimension: ArrayDimension) -> SqlResult<()> {
     }
 }
 
-/// Fails as PostgreSQL does if `dimension` cannot grow by one element at the given end.
+/// Fails, with the same errors as PostgreSQL, if adding one element at the given end of `dimension`
+/// would overflow a subscript.
 ///
-/// PostgreSQL assigns to the subscript just outside the array, and `array_prepend` then restores
-/// the lower bound unchecked. So prepending can reach the subscript `i32::MAX`, but appending
-/// cannot.
+/// PostgreSQL first assigns to the subscript just outside the array. `array_prepend` then shifts
+/// the array back to its old lower bound without another check. An array can therefore reach the
+/// subscript `i32::MAX` by prepending, but not by appending.
 fn check_push_bounds(dimension: ArrayDimension, at_end: bool) -> SqlResult<()> {
     let offset = if at_end { dimension.length } else { -1 };
     dimension.lower.checked_add(offset).ok_or_else(|| out_of_range("integer"))?;
@@ -208,7 +210,8 @@ pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     Ok(array_datum(left.element, dimensions, elements))
 }
 
-/// The containment test, in which NULL matches nothing.
+/// Whether the array contains `wanted`, by the rules of the containment operators: NULL matches
+/// nothing.
 fn has_element(list: &Array, wanted: &Datum) -> bool {
     !wanted.is_null() && list.elements.iter().any(|item| found_equal(list, item, wanted))
 }
@@ -444,7 +447,7 @@ fn filled(
     }
     let mut total: usize = 1;
     for &length in &lengths {
-        // PostgreSQL reports a negative length as too large.
+        // Treat a negative length as too large, because PostgreSQL reports that error for it.
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         total = total.saturating_mul(length);
     }

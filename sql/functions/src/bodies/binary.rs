@@ -1,4 +1,5 @@
-//! `bytea` functions, hashes and encodings. Functions are named as `pg_proc.prosrc`.
+//! `bytea` functions, hashes and encodings. Each is named after the PostgreSQL C function that it
+//! implements (`pg_proc.prosrc`).
 
 use base64::Engine;
 use limits::Checked;
@@ -207,7 +208,7 @@ pub(crate) fn binary_encode(context: &dyn EvalContext, arguments: &[Datum]) -> S
     match text(arguments, 1)?.to_ascii_lowercase().as_str() {
         "hex" => Ok(Datum::text(hexadecimal(value))),
         "base64" => {
-            // Lines of 76 characters, as in RFC 2045.
+            // Break the base64 text into lines of 76 characters (57 input bytes), as in RFC 2045.
             let mut lines = String::new();
             for line in value.chunks(57).checked() {
                 base64::engine::general_purpose::STANDARD.encode_string(line, &mut lines);

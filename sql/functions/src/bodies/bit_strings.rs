@@ -1,4 +1,5 @@
-//! `bit` and `bit varying`. Functions are named as `pg_proc.prosrc`.
+//! Functions of `bit` and `bit varying`. Each is named after the PostgreSQL C function that it
+//! implements (`pg_proc.prosrc`).
 
 use std::sync::Arc;
 

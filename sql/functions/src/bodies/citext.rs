@@ -188,7 +188,8 @@ pub(crate) fn strpos(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     strings::textpos(context, &[folded(0)?, folded(1)?])
 }
 
-/// Replaces both the lower-case and the upper-case form of each letter in the second argument.
+/// `translate` for `citext`: replaces both the lower-case and the upper-case form of each letter in
+/// the second argument.
 pub(crate) fn translate(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let from = value(arguments, 1)?;
     let (lower, upper) = (from.to_lowercase(), from.to_uppercase());
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn string_functions_ignore_case() {
+    fn citext_string_functions_ignore_case() {
         let context = NoSession::default();
         let text = |datum: SqlResult<Datum>| match datum.expect("computed") {
             Datum::Text(value) => value.to_string(),

@@ -1,5 +1,5 @@
-//! Comparison operators. Functions are named as `pg_proc.prosrc`; the `types` crate defines the
-//! orderings.
+//! Comparison operators. Each Rust function is named after the PostgreSQL C function that it
+//! implements (`pg_proc.prosrc`). The `types` crate defines the orderings.
 
 use std::cmp::Ordering;
 
@@ -77,7 +77,7 @@ fn texts(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering
     }
 }
 
-/// `character(n)`: trailing blanks do not count.
+/// Compares two `character(n)` values, ignoring trailing blanks.
 fn padded(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
     match (left, right) {
         (Datum::Text(left), Datum::Text(right)) => {
@@ -88,7 +88,7 @@ fn padded(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Orderin
     }
 }
 
-/// Values of one type in the order of its B-tree operator class.
+/// Compares two values of the same type, in the order of the type's B-tree operator class.
 fn same(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
     Ok(types::compare::compare(left, right))
 }
@@ -109,7 +109,8 @@ pub fn comparable_timestamp(value: &Datum, zoned: bool, zone: &Zone) -> SqlResul
     Ok(converted.unwrap_or(if is_negative { MIN_TIMESTAMP - 1 } else { END_TIMESTAMP }))
 }
 
-/// Dates and times of different types, compared in the session's time zone.
+/// Compares dates and timestamps of different types, using the session's time zone where one has a
+/// zone and the other does not.
 fn moments(context: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
     let zoned = matches!(left, Datum::TimestampTz(_)) || matches!(right, Datum::TimestampTz(_));
     let zone = Zone::of(context.formats());

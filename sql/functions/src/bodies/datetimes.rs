@@ -1,5 +1,5 @@
-//! Dates, times and intervals. Functions are named as `pg_proc.prosrc`; the arithmetic is in
-//! `types::datetime`.
+//! Functions of dates, times and intervals. Each is named after the PostgreSQL C function that it
+//! implements (`pg_proc.prosrc`). The arithmetic is in `types::datetime`.
 
 use types::datetime::{self, Zone};
 use types::numeric::Numeric;
@@ -22,7 +22,7 @@ fn extracted(value: Option<Numeric>) -> Datum {
     value.map_or(Datum::Null, Datum::Numeric)
 }
 
-/// `date_part` is `extract` as a float.
+/// Converts a result of `extract` to the `double precision` that `date_part` returns.
 fn part(value: Option<Numeric>) -> Datum {
     value.map_or(Datum::Null, |value| Datum::Float8(value.to_f64()))
 }

@@ -52,7 +52,8 @@ pub(crate) fn pg_hmac(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     let name = text(arguments, 2)?;
     macro_rules! with {
         ($hash:ty) => {{
-            // HMAC hashes a long key first. Doing that here lets it be cancelled.
+            // HMAC replaces a long key by its hash. Hash the key here, where the work can be
+            // cancelled, instead of leaving that to the library.
             let hashed = (key.len() > 1024).then(|| digest::<$hash>(key));
             let key = hashed.as_deref().unwrap_or(key);
             let mut mac = <Hmac<$hash> as KeyInit>::new_from_slice(key)
@@ -236,8 +237,8 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     Ok(uuid(Uuid::from_bytes(bytes)))
 }
 
-/// [`str::to_lowercase`] in chunks, so that it can be cancelled. Any stored value fits in one
-/// chunk.
+/// Converts to lower case with [`str::to_lowercase`], in chunks of 4 MiB so that the work can be
+/// cancelled.
 fn lower_words(mut value: &str) -> String {
     let mut lower = String::new();
     while let Some((piece, rest)) =
@@ -299,7 +300,8 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
                 let all = wanted.len() + seen.len() - shared;
                 best = best.max(shared as f32 / all as f32);
             }
-            // A run this long is too dissimilar to improve the result.
+            // Stop extending the sequence: with this many distinct trigrams, it is too dissimilar
+            // to improve `best`.
             if seen.len() > wanted.len().saturating_mul(8) + 64 {
                 break;
             }
@@ -328,7 +330,7 @@ fn strict_similarity_of(left: &str, right: &str) -> f32 {
     best
 }
 
-/// A setting and its default.
+/// The name of a `pg_trgm` threshold setting, and its default value.
 type Threshold = (&'static str, f64);
 const THRESHOLD: Threshold = ("pg_trgm.similarity_threshold", 0.3);
 const WORD_THRESHOLD: Threshold = ("pg_trgm.word_similarity_threshold", 0.6);
@@ -349,7 +351,8 @@ fn parse_threshold(name: &str, value: &str) -> SqlResult<f64> {
     })
 }
 
-/// Defines functions of two texts that return a measure, or whether it reaches a threshold.
+/// Defines trigram functions of two text arguments. Each returns either a similarity measure or, if
+/// it names a threshold setting, whether the measure reaches that threshold.
 macro_rules! trigram_functions {
     ($($name:ident($left:ident, $right:ident) => $measure:expr, $threshold:expr;)*) => {$(
         pub(crate) fn $name(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

@@ -200,7 +200,7 @@ fn invalid_for_interval() -> SqlError {
 }
 
 impl Fields {
-    /// The date. An interval has none, which is an error.
+    /// The date of a timestamp. Fails for an interval, which has no date.
     fn calendar_date(&self) -> SqlResult<i32> {
         self.date.ok_or_else(invalid_for_interval)
     }
@@ -243,8 +243,8 @@ impl Fields {
         Ok(MONTHS[(self.month.clamp(1, 12) - 1) as usize])
     }
 
-    /// `None` for an interval without years and months. Negative intervals count back from
-    /// December.
+    /// The month as a Roman numeral; `None` for an interval without years and months. Negative
+    /// intervals count back from December.
     fn roman_month(&self) -> Option<&'static str> {
         if self.year == 0 && self.month == 0 {
             return None;
@@ -262,7 +262,7 @@ impl Fields {
         i64::from(date - first) + 1
     }
 
-    /// Sunday is 0.
+    /// The day of the week, from 0 (Sunday) to 6.
     fn weekday(&self) -> SqlResult<i64> {
         Ok(i64::from((self.calendar_date()? + 6).rem_euclid(7)))
     }

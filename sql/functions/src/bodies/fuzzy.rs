@@ -80,7 +80,8 @@ fn distance(arguments: &[Datum]) -> SqlResult<i32> {
     i32::try_from(total).map_err(|_| out_of_range("integer"))
 }
 
-/// The last argument is a bound. Any greater distance is reported as the bound plus one.
+/// `levenshtein_less_equal`: the edit distance, limited by the bound in the last argument. A
+/// distance above the bound is reported as the bound plus one.
 fn bounded_distance(arguments: &[Datum]) -> SqlResult<i32> {
     let (found, bound) = (distance(arguments)?, int4(arguments, arguments.len() - 1)?);
     let is_empty = text(arguments, 0)?.is_empty() || text(arguments, 1)?.is_empty();

@@ -39,7 +39,8 @@ fn start(length: usize, seed: u64) -> [u32; 3] {
     mix([initial.wrapping_add((seed >> 32) as u32), initial.wrapping_add(seed as u32), initial])
 }
 
-/// The 64-bit hash. The 32-bit hash is its low half, with seed 0.
+/// PostgreSQL's 64-bit hash of a byte string. Its 32-bit hash is the low half of this result with
+/// seed 0.
 fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let mut state = start(bytes.len(), seed);
     let mut chunks = bytes.chunks_exact(12);

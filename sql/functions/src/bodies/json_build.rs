@@ -9,7 +9,8 @@ use crate::bodies::concatenation::spread;
 use crate::context::EvalContext;
 use crate::input_output::output;
 
-/// Deeper nesting is rejected, so that recursion cannot exhaust the stack.
+/// The maximum nesting depth of a value that is converted to JSON. It keeps the recursion from
+/// exhausting the stack.
 const MAXIMUM_DEPTH: usize = 512;
 
 fn jsonb_result(value: Json) -> Datum {
@@ -117,7 +118,7 @@ fn array_value(context: &dyn EvalContext, value: &Array, depth: usize) -> SqlRes
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
     Compact,
-    /// A line for each field or element of the outermost value.
+    /// Put each field or element of the outermost value on its own line.
     Lines,
 }
 
@@ -315,7 +316,7 @@ fn even_pairs<'a>(
         .collect())
 }
 
-/// The key of a `jsonb` object being built.
+/// Converts an argument to the text of a key for a `jsonb` object. Fails if it is NULL.
 pub(crate) fn key_text(
     context: &dyn EvalContext,
     key: &Datum,
@@ -330,7 +331,7 @@ pub(crate) fn key_text(
     }
 }
 
-/// The key of a `json` object being built.
+/// Converts an argument to the text of a key for a `json` object. Fails if it is NULL.
 pub(crate) fn json_key(context: &dyn EvalContext, key: &Datum, type_oid: Oid) -> SqlResult<String> {
     match key {
         Datum::Null => Err(SqlError::new(

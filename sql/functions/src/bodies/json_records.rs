@@ -17,7 +17,7 @@ use crate::input_output::input;
 
 const MAXIMUM_DIMENSIONS: usize = 6;
 
-/// Name, type and modifier.
+/// A field of a row type: its name, type OID and type modifier.
 type Field = (String, Oid, i32);
 type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;
 
@@ -339,7 +339,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// `json_populate_record` in an expression.
+/// `json_populate_record` when it is called in an expression rather than in FROM.
 pub(crate) fn populate_record(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -354,7 +354,8 @@ pub(crate) fn to_record(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
     Err(unknown_row_type("json_to_record"))
 }
 
-/// The functions that return one row, in FROM.
+/// Implements the JSON functions that are called in FROM and return one record, such as
+/// `json_to_record`.
 pub(crate) fn record_row(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -364,7 +365,8 @@ pub(crate) fn record_row(
     emit(call.columns(&call.record(call.document)?)).map(drop)
 }
 
-/// The functions that return a set, in FROM.
+/// Implements the JSON functions that are called in FROM and return a set of records, such as
+/// `json_to_recordset`.
 pub(crate) fn record_rows(
     context: &dyn EvalContext,
     arguments: &[Datum],

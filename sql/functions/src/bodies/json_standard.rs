@@ -136,9 +136,10 @@ pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
 /// Wraps a JSON aggregate to skip NULL values, reject duplicate keys, or both.
 pub(crate) struct Selective {
     inner: Box<dyn Accumulator>,
-    /// The index of the value argument, if NULL values are skipped.
+    /// The position of the argument that holds the JSON value. Set only under ABSENT ON NULL, which
+    /// skips rows where this argument is NULL.
     absent_at: Option<usize>,
-    /// Keys so far, if they must be unique.
+    /// The object keys seen so far. Set only under WITH UNIQUE KEYS.
     seen: Option<HashSet<String>>,
     key_type: Oid,
     binary: bool,

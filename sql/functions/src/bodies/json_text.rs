@@ -22,7 +22,8 @@ macro_rules! slice_functions {
     (@text $found:ident) => { part_datum($found)? };
 }
 
-/// `json` input allows unpaired surrogates, but extracting one is an error.
+/// Returns an extracted part of a `json` value as text. Fails if the part is a string with an
+/// unpaired surrogate, which `json` input accepts but extraction does not.
 fn checked_part(part: &str) -> SqlResult<Datum> {
     if part.starts_with('"') && part.contains("\\u") {
         slices::part_text(part)?;
@@ -88,7 +89,8 @@ fn is_scalar(value: &str) -> bool {
 
 fn json_items<'a>(value: &'a str, function: &str) -> SqlResult<Vec<&'a str>> {
     let scalar = || Err(type_error(&format!("cannot call {function} on a scalar")));
-    // The `_text` variants report an invalid escape before they reject a scalar.
+    // Reject a scalar now, except in the `_text` functions. Those must parse it first, so that an
+    // invalid escape is the error that they report.
     if is_scalar(value) && !function.ends_with("_text") {
         return scalar();
     }

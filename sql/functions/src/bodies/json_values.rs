@@ -1,5 +1,5 @@
-//! `jsonb` functions; also re-exports the other JSON functions. Functions are named as
-//! `pg_proc.prosrc`.
+//! `jsonb` functions, and re-exports of the other JSON functions. Each is named after the
+//! PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 use std::sync::Arc;
 
@@ -417,7 +417,8 @@ fn edited(value: &Json, steps: &[String], depth: usize, edit: &Edit<'_>) -> SqlR
     }
 }
 
-/// `json_object(text[])` and `json_object(text[], text[])` as pairs.
+/// Converts the arguments of `json_object(text[])` or `json_object(text[], text[])` to key-value
+/// pairs.
 fn object_pairs(arguments: &[Datum]) -> SqlResult<Vec<(String, Json)>> {
     let error = |message: &str| SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message);
     let first = array(arguments, 0)?;

@@ -1,5 +1,5 @@
-//! The `jsonb_path_*` functions and the `jsonpath` operators. Functions are named as
-//! `pg_proc.prosrc`.
+//! The `jsonb_path_*` functions and the `jsonpath` operators. Each Rust function is named after the
+//! PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 mod datetime_item;
 mod evaluate;
@@ -41,7 +41,8 @@ fn parsed(path: &str) -> SqlResult<Arc<JsonPath>> {
     Ok(tree)
 }
 
-/// Fails if a `like_regex` pattern is invalid. During evaluation that error would be suppressed.
+/// Fails if a `like_regex` pattern in the path is invalid. Patterns are checked in advance because
+/// evaluation would suppress this error.
 pub(crate) fn check_patterns(node: &Node) -> SqlResult<()> {
     limits::check();
     match node {
@@ -110,7 +111,8 @@ fn query(arguments: &[Datum]) -> SqlResult<Query> {
 }
 
 impl Query {
-    /// All result items. With `silent`, the items found before a suppressed error.
+    /// Returns all items that the path yields. If `silent` suppresses an error, returns the items
+    /// found before that error.
     fn items(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Vec<Json>> {
         let evaluation =
             Evaluation::new(context, &self.path, &self.document, self.variables.as_deref(), zones);
@@ -174,7 +176,7 @@ path_functions! {
     jsonb_path_query_first, jsonb_path_query_first_tz => first;
 }
 
-/// `@?`
+/// The `jsonb @? jsonpath` operator.
 pub(crate) fn jsonb_path_exists_opr(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -182,7 +184,7 @@ pub(crate) fn jsonb_path_exists_opr(
     Query { silent: true, ..query(arguments)? }.exists(context, false)
 }
 
-/// `@@`
+/// The `jsonb @@ jsonpath` operator.
 pub(crate) fn jsonb_path_match_opr(
     context: &dyn EvalContext,
     arguments: &[Datum],

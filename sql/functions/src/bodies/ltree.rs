@@ -87,12 +87,14 @@ scalar_functions! {
     };
 }
 
-/// A negative offset counts from the end; a negative length leaves that many labels off.
+/// `subpath(ltree, offset [, length])`. A negative offset counts from the end of the path. A
+/// negative length omits that many labels from the end.
 pub(crate) fn subpath(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let levels = levels(&arguments[0])?;
     let count = levels.len() as i64;
     let from_end = |offset: i64| if offset < 0 { offset + count } else { offset };
-    // PostgreSQL 16 applies the adjustment for a negative offset twice.
+    // A negative offset counts from the end. If the result is still negative, PostgreSQL 16 adds
+    // the label count a second time, and so does this code.
     let start = from_end(from_end(int4(arguments, 1)?.into()));
     let length = if arguments.len() > 2 { int4(arguments, 2)?.into() } else { count };
     part(&levels, start, length + if length < 0 { count } else { start })

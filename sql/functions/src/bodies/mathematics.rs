@@ -1,5 +1,6 @@
-//! Functions of `numeric` and of floating-point numbers. Functions are named as `pg_proc.prosrc`;
-//! `numeric` arithmetic is in `types::numeric`.
+//! Functions of `numeric` and of floating-point numbers. Each Rust function is named after the
+//! PostgreSQL C function that it implements (`pg_proc.prosrc`). `numeric` arithmetic is in
+//! `types::numeric`.
 
 use std::cmp::Ordering;
 
@@ -225,7 +226,8 @@ double_unary_functions! {
     dcosh: value => Ok(Datum::Float8(value.cosh()));
     dtanh: value => Ok(Datum::Float8(value.tanh()));
     dasinh: value => {
-        // The usual formula squares its argument, which overflows for a very large one.
+        // For a very large argument, compute asinh as ln(|x|) + ln 2. The usual formula squares the
+        // argument, which would overflow.
         let size = value.abs();
         let large = size.is_finite() && size > 1e150;
         let result = if large { (size.ln() + std::f64::consts::LN_2).copysign(value) } else { value.asinh() };
@@ -292,13 +294,13 @@ fn sine_of_degrees(angle: f64) -> f64 {
     if angle > 90.0 {
         angle = 180.0 - angle;
     }
-    // `small_sine` and `small_cosine` scale their results to be exact at 0 degrees, and at 30 and
-    // 60 degrees respectively.
+    // Use `small_sine` or `small_cosine`, which scale their results so that sin 0°, sin 30°, cos 0°
+    // and cos 60° are exact.
     let sine = if angle <= 30.0 { small_sine(angle) } else { small_cosine(90.0 - angle) };
     sign * sine
 }
 
-/// Never returns negative zero.
+/// The cosine of an angle in degrees. Adding `0.0` turns a negative zero into a positive one.
 fn cosine_of_degrees(angle: f64) -> f64 {
     sine_of_degrees(90.0 - angle.abs() % 360.0) + 0.0
 }

@@ -1,4 +1,5 @@
-//! `money`. Functions are named as `pg_proc.prosrc`.
+//! Functions of the `money` type. Each is named after the PostgreSQL C function that it implements
+//! (`pg_proc.prosrc`).
 
 use types::money::money_words;
 use types::numeric::Numeric;
@@ -70,7 +71,7 @@ fn divided(money: i64, divisor: &Datum) -> SqlResult<Datum> {
     checked(money.checked_div(divisor))
 }
 
-/// Rounded to the nearest cent, halves to even.
+/// Converts a floating-point number of cents to `money`, rounding ties to even.
 fn from_float(value: f64) -> SqlResult<Datum> {
     let rounded = value.round_ties_even();
     let fits = rounded >= i64::MIN as f64 && rounded < -(i64::MIN as f64);

@@ -1,4 +1,5 @@
-//! `inet`, `cidr`, `macaddr` and `macaddr8`. Functions are named as `pg_proc.prosrc`.
+//! Functions of `inet`, `cidr`, `macaddr` and `macaddr8`. Each is named after the PostgreSQL C
+//! function that it implements (`pg_proc.prosrc`).
 
 use std::sync::Arc;
 
@@ -92,7 +93,8 @@ pub(crate) fn inet_abbrev(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     Ok(Datum::text(out))
 }
 
-/// Omits the IPv4 octets outside the prefix.
+/// `abbrev(cidr)`: formats the network in short form. For IPv4, it omits the octets beyond the
+/// network prefix.
 pub(crate) fn cidr_abbrev(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = inet(arguments, 0)?;
     let groups = if value.is_v6 { value.bits.div_ceil(16) } else { value.bits.div_ceil(8) };

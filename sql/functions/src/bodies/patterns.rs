@@ -23,9 +23,9 @@ fn step(value: &[u8], by_characters: bool) -> usize {
     1 + continuation
 }
 
-/// Matches with one backtracking point: on a mismatch, the most recent `%` takes one more
-/// character. An earlier `%` never needs a retry, so the time is bounded by the product of the
-/// lengths.
+/// Whether `value` matches the LIKE `pattern`. On a mismatch, the most recent `%` takes one more
+/// character and matching resumes there. An earlier `%` never needs a retry, so the time is bounded
+/// by the product of the two lengths.
 pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResult<bool> {
     let (mut at, mut wanted) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
@@ -47,8 +47,8 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
                 wanted += 1;
                 continue;
             }
-            // Once the value is exhausted, the rest of the pattern is not validated, so a trailing
-            // escape character is no error.
+            // If the value has ended, the match fails without validating the rest of the pattern. A
+            // trailing escape character then raises no error.
             Some(_) if at >= value.len() => false,
             Some(&byte) => {
                 let (literal, length) = if byte == b'\\' {

@@ -1,5 +1,6 @@
-//! Ranges and multiranges. Functions are named as `pg_proc.prosrc`; the set operations are in
-//! `types::range`. Multirange functions treat a range argument as a multirange with one member.
+//! Functions of ranges and multiranges. Each is named after the PostgreSQL C function that it
+//! implements (`pg_proc.prosrc`). The set operations are in `types::range`. Multirange functions
+//! treat a range argument as a multirange with one member.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The `~` operators, `SIMILAR TO`, and the `regexp_…` functions. Functions are named as
-//! `pg_proc.prosrc`.
+//! The `~` operators, `SIMILAR TO`, and the `regexp_…` functions. Each Rust function is named after
+//! the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 use std::rc::Rc;
 
@@ -61,7 +61,8 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     let mut escaped = false;
     // The bracket nesting depth, and the offset in `result` of the outermost bracket's contents.
     let (mut brackets, mut members) = (0, 0);
-    // Two escape-double-quote separators mark the part of the pattern that SUBSTRING returns.
+    // Counts the separators (the escape character followed by `"`). Two of them enclose the part of
+    // the pattern whose match SUBSTRING returns.
     let mut separators = 0;
     for character in pattern.chars() {
         limits::check();
@@ -312,7 +313,8 @@ pub(crate) fn regexp_matches(
     Ok(())
 }
 
-/// The parts between matches; empty matches at the ends and right after a match do not split.
+/// Splits `value` at the matches of `regex`. An empty match is ignored at either end of `value` and
+/// directly after another match.
 fn split(value: &str, regex: &Pattern) -> SqlResult<Vec<Datum>> {
     let mut parts = Vec::new();
     let mut from = 0;
@@ -366,7 +368,9 @@ pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     int4_result(regex.matches(value, start).count())
 }
 
-/// The byte range of the match, or of its group, that the arguments select.
+/// Finds the match that the SQL arguments select (start position, occurrence number and flags).
+/// Returns the byte range of that match, or of the capture group that the argument at
+/// `group_position` names.
 fn locate(
     context: &dyn EvalContext,
     arguments: &[Datum],

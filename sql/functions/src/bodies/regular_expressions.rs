@@ -45,7 +45,7 @@ pub(crate) struct Flags {
     pub(crate) expanded: bool,
     pub(crate) syntax: Syntax,
     pub(crate) global: bool,
-    /// Non-ASCII characters have no case and belong to no character class.
+    /// If set, non-ASCII characters have no case and belong to no character class.
     pub(crate) is_ascii: bool,
 }
 

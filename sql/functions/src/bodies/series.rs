@@ -122,7 +122,8 @@ fn moments(
             break;
         }
         let following = next(current)?;
-        // Infinity plus a step is infinity: the series would never end.
+        // End the series if the step changed nothing, as for an infinite timestamp. Otherwise it
+        // would never end.
         if following == current {
             break;
         }

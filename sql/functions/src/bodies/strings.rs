@@ -1,5 +1,5 @@
-//! String functions. Functions are named as `pg_proc.prosrc`. Positions count characters and start
-//! at 1.
+//! String functions. Each is named after the PostgreSQL C function that it implements
+//! (`pg_proc.prosrc`). Positions count characters and start at 1.
 
 use limits::Checked;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
@@ -66,7 +66,7 @@ fn capitalized(value: &str, is_ascii: bool) -> String {
     result
 }
 
-/// Lower case in the locale of the context.
+/// Converts `value` to lower case, in the locale of `context`.
 pub(crate) fn folded(context: &dyn EvalContext, value: &str) -> String {
     if context.is_ascii_locale() { value.to_ascii_lowercase() } else { lower_case(value) }
 }
@@ -275,7 +275,8 @@ pub(crate) fn textoverlay_no_len(
     overlay(context, text(arguments, 0)?, replacement, int4(arguments, 2)?, length)
 }
 
-/// `position` and `strpos`: 0 if not found.
+/// `position` and `strpos`: returns the 1-based character position of the substring, or 0 if it is
+/// not found.
 pub(crate) fn textpos(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (value, wanted) = (text(arguments, 0)?, text(arguments, 1)?);
     match value.find(wanted) {
@@ -414,8 +415,8 @@ pub(crate) fn split_part(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     } else if field > 0 {
         value.split(delimiter).checked().nth(position)
     } else {
-        // Count fields from the end, but split from the start: the two differ if delimiters
-        // overlap.
+        // For a negative position, count the fields and then index from the start. Splitting from
+        // the end would give different fields if delimiters overlap.
         let parts = || value.split(delimiter).checked();
         parts().count().checked_sub(position + 1).and_then(|index| parts().nth(index))
     };

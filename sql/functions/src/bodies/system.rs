@@ -1,4 +1,5 @@
-//! Functions about the session and the system. Functions are named as `pg_proc.prosrc`.
+//! Functions about the session and the system. Each is named after the PostgreSQL C function that
+//! it implements (`pg_proc.prosrc`).
 
 use types::charset::Charset;
 use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
@@ -100,7 +101,7 @@ system_functions! {
     uuidv7(c, a) => {
         let mut bytes = [0u8; 10];
         rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
-        // Microseconds since 2000 to milliseconds since 1970.
+        // Convert the clock's microseconds since 2000 to milliseconds since 1970.
         let milliseconds = u64::try_from(c.clock_time() / 1000 + 946_684_800_000).unwrap_or(0);
         let generated = uuid::Builder::from_unix_timestamp_millis(milliseconds, &bytes).into_uuid();
         Ok(Datum::Uuid(generated.into()))
@@ -147,7 +148,8 @@ system_functions! {
         }
         let named = || c.object_name(oid::REGTYPE, type_oid);
         let known = types::builtin::format_type(type_oid, modifier).or_else(named);
-        // An extension's type may need schema qualification.
+        // For a type that belongs to an extension, prepend the schema qualifier if the type's name
+        // needs one.
         let prefix = crate::extensions::of_type(type_oid).and_then(|_| {
             let named = named()?;
             Some(named.strip_suffix(&types::builtin::format_type(type_oid, -1)?)?.to_owned())
@@ -199,7 +201,8 @@ const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 /// from zero.
 fn pretty_size(bytes: i128) -> String {
     let mut value = bytes;
-    // After the first division, `value` keeps one extra low bit for rounding.
+    // After the first division, `value` is twice the size in the current unit. The extra low bit is
+    // used for rounding.
     let mut doubled = false;
     for (index, unit) in UNITS.iter().enumerate() {
         let limit = if doubled { 20 * 1024 - 1 } else { 10 * 1024 };

@@ -1,5 +1,5 @@
-//! `pg_lsn`, `xid8`, `oidvector` and other system identifier types. Functions are named as
-//! `pg_proc.prosrc`.
+//! Functions of `pg_lsn`, `xid8`, `oidvector` and other system identifier types. Each is named
+//! after the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 use types::compare::compare;
 use types::numeric::Numeric;

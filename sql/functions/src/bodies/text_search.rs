@@ -1,5 +1,5 @@
-//! Full text search: conversion to `tsvector` and `tsquery`, matching, ranking and headlines.
-//! Functions are named as `pg_proc.prosrc`.
+//! Full text search: conversion to `tsvector` and `tsquery`, matching, ranking and headlines. Each
+//! Rust function is named after the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 mod configuration;
 mod dictionaries;
@@ -207,7 +207,8 @@ fn websearch(configuration: &Configuration, value: &str) -> Query {
             ),
         };
         let part = lexized_query(configuration, &plain(word), Join::Phrase);
-        // Bound the nesting depth of a long run of dashes. An even modulus preserves the meaning.
+        // Each leading dash negates the term. Reduce their number modulo 64 to bound the nesting
+        // depth; an even modulus preserves the meaning.
         let part = (0..std::mem::take(&mut negations) % 64)
             .fold(part, |part, _| Query::Not(Box::new(part)));
         current = Some(match current {

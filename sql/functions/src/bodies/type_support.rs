@@ -128,8 +128,8 @@ scalar_functions! {
     }));
 }
 
-/// Reads an aggregate state: the count, then each variable's sum and sum of squared deviations,
-/// then the sum of the products of deviations.
+/// Reads the `float8[]` state of a statistical aggregate. The array holds the row count, then each
+/// variable's sum and sum of squared deviations, then the sum of the products of deviations.
 fn moments<const N: usize>(arguments: &[Datum], position: usize) -> SqlResult<[f64; N]> {
     let values: Option<Vec<f64>> =
         array(arguments, position)?.elements.iter().map(|value| float(value).ok()).collect();

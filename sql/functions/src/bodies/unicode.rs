@@ -46,7 +46,8 @@ pub(crate) fn unicode_is_normalized(_: &dyn EvalContext, arguments: &[Datum]) ->
     Ok(Datum::Bool(normalized(value, text(arguments, 1)?)? == value))
 }
 
-/// `\XXXX`, `\uXXXX`, `\+XXXXXX`, `\UXXXXXXXX` are characters, `\\` is a backslash.
+/// `unistr`: replaces the escapes `\XXXX`, `\uXXXX`, `\+XXXXXX` and `\UXXXXXXXX` with their Unicode
+/// characters, and `\\` with a backslash.
 pub(crate) fn unistr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let bad_escape = || {
         SqlError::new(sqlstate::SYNTAX_ERROR, "invalid Unicode escape")

@@ -215,7 +215,7 @@ pub(crate) fn vector_to_float4(_: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     Ok(Datum::Array(Array::from_elements(oid::FLOAT4, elements).into()))
 }
 
-/// `sum` and `avg`.
+/// The accumulator of `sum` and `avg` over vectors.
 struct Total {
     sums: Vec<f64>,
     count: u64,

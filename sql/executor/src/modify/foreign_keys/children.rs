@@ -18,21 +18,23 @@ use crate::ranges::{KeyRange, whole};
 use crate::row_versions::is_own;
 use crate::rows::{RowCodec, split_entry};
 
-/// Rows with their keys.
+/// Rows of the referencing table, each with its key.
 type Children = Vec<(Bytes, Row)>;
 
 /// A search for child rows, through an index or by a full scan.
 struct Search<'a> {
     codec: &'a RowCodec,
-    /// The position of an index that starts with some of `columns`.
+    /// The index to search, as a position in the relation's index list. Its leading columns are
+    /// among `columns`. `None` means a full scan.
     index: Option<usize>,
     columns: &'a [usize],
-    /// The values of a prefix of `columns`.
+    /// The values to search for, in the order of `columns`. There may be fewer values than columns.
     wanted: &'a [Datum],
 }
 
-/// Whether a child row has `values` in `columns`. `rows` selects which child rows count, and
-/// `row_key` identifies a row that had these values when the check was queued.
+/// Whether a row of the referencing table `child` has `values` in `columns`. `rows` selects which
+/// rows are considered. `row_key` is the key of a row that had these values when the check was
+/// queued.
 pub(super) fn has_children(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -96,7 +98,8 @@ fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
         .and_then(|(leading, position)| (leading > 0).then_some(position))
 }
 
-/// As [`find_children`], and locks them if writes take locks.
+/// Like [`find_children`], finds the rows that reference the changed parent row. In locking mode,
+/// it also locks them.
 pub(super) fn lock_children(
     env: &dyn Environment,
     change: &ParentChange,

@@ -20,8 +20,8 @@ pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) 
     }
 }
 
-/// The length modifier of a domain over `char(n)`. The index keys of such a domain keep their
-/// padding.
+/// If `ty` is a domain over `char(n)`, returns its length modifier. It matters because index keys
+/// of such a domain keep their trailing blanks.
 fn padded_domain_modifier(env: &dyn Environment, ty: Oid) -> Option<i32> {
     (ty != oid::BPCHAR && env.base_type(ty) == oid::BPCHAR).then(|| env.domain_modifier(ty))
 }
@@ -39,7 +39,8 @@ fn convert_base(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Opt
     })
 }
 
-/// Whether at most one value of either type equals a value of the other, so that an index finds it.
+/// Whether each value of one type equals at most one value of the other type. Only then can a
+/// single index lookup find all equal values.
 pub(super) fn is_one_to_one(env: &dyn Environment, left: Oid, right: Oid) -> bool {
     let family = |ty: Oid| match env.base_type(ty) {
         oid::INT2 | oid::INT4 | oid::INT8 => oid::NUMERIC,
@@ -88,7 +89,8 @@ pub(super) fn assigned(
     env.check_domain(target.type_oid, &value)?;
     match value {
         Datum::Null => Ok(value),
-        // The input function applies the length or precision of the domain.
+        // Convert the value to text and back, because the domain's input function applies its
+        // length or precision.
         _ => input_output::input(env, target.type_oid, &input_output::output(env, to, &value)?, -1),
     }
 }

@@ -10,7 +10,8 @@ use types::numeric::Numeric;
 use types::range::{Bound, Range};
 use types::{Datum, compare};
 
-/// Stricter than SQL's equality: 1.0 is not 1.00, and the case of a `citext` counts.
+/// Whether two values are exactly the same. This is stricter than SQL equality: 1.0 differs from
+/// 1.00, and `citext` values that differ in case are different.
 pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
     limits::check();
     match (left, right) {

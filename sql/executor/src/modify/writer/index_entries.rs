@@ -37,9 +37,9 @@ impl TableWriter<'_> {
                 continue;
             }
             let (env, codec) = (self.env, &self.codec);
-            // A deferrable unique key is searched now, and is rechecked later only if the row
-            // conflicts now. A deferrable exclusion constraint is not searched now: a check is
-            // queued for every row.
+            // For a deferrable unique key, search for a conflict now, and queue a recheck only if
+            // one is found. For a deferrable exclusion constraint, do not search now, but queue a
+            // check for every row.
             if !exclusion.deferrable || exclusion.is_key {
                 let own = [before, &[key]].concat();
                 let found =
@@ -81,15 +81,16 @@ impl TableWriter<'_> {
         let mut unique =
             indexes.filter(|(at, index)| index.unique && is_arbiter(*at)).map(|(at, _)| at);
         let (first, has_several) = (unique.next(), unique.next().is_some());
-        // No locks are released if an arbiter is an exclusion constraint: the index range that its
-        // check reads is validated at COMMIT, and must stay locked until then.
+        // The code below releases the key locks of a conflicting row. Skip it if an ON CONFLICT
+        // arbiter is an exclusion constraint: the index range that its check reads is validated at
+        // COMMIT, and must stay locked until then.
         let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
         let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
         else {
             return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
         };
-        // A conflicting row is not inserted, so release the keys that it reserved in earlier
-        // indexes.
+        // A row that conflicts is not inserted. So if the conflict is not in the first unique
+        // index, release the locks on the keys that the row reserved in the indexes checked before.
         let mut found = None;
         locks.unlock_if(&mut || {
             found = self.first_conflict(row, arbiters)?;
@@ -98,7 +99,8 @@ impl TableWriter<'_> {
         Ok(found.map(|(_, key)| key))
     }
 
-    /// As [`Self::find_conflict`], with the position of the index.
+    /// Like [`Self::find_conflict`], but also returns the position of the index in which the
+    /// conflict was found.
     fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
         // Indexes are checked in creation order. A deferrable arbiter raises its error only if no
         // earlier index has a conflict.
@@ -234,8 +236,8 @@ impl TableWriter<'_> {
         let class = self.class_of(position, &entry);
         match entry.exclusive {
             true => self.write(entry.key, Some(entry.value), class),
-            // This entry may have been written since the statement began, for a row with the same
-            // row key that was then deleted. So it is treated as an overwrite.
+            // Treat the write as an overwrite, because the entry may exist: since the statement
+            // began, a row with the same row key may have been inserted and then deleted.
             false => self.overwrite_entry(entry.key, Some(entry.value), class),
         }
     }
@@ -268,8 +270,9 @@ impl TableWriter<'_> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
-            // The vector changed, so write the entry even though it looks unchanged: a background
-            // job may have moved the stored entry to the index list of the old vector.
+            // If the vector changed, write the entry to list 0 again, although the old and new
+            // entries are equal. The background job may have moved the stored entry out of list 0,
+            // into the list for the old vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])
@@ -278,7 +281,8 @@ impl TableWriter<'_> {
             }
             return self.change_entry(position, before.clone(), after.clone(), &values);
         }
-        // Inverted entries are sorted and never exclusive.
+        // Only an inverted index reaches this point. Its entries for a row are sorted, which allows
+        // a binary search, and they need no uniqueness check.
         let find = |entries: &[IndexEntry], key: &[u8]| {
             entries.binary_search_by(|entry| entry.key[..].cmp(key)).is_ok()
         };

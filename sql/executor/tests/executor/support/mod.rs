@@ -385,7 +385,7 @@ pub fn ascending(index: usize) -> SortKey {
     SortKey { expression: column(index), descending: false, nulls_first: false }
 }
 
-/// A plan of `width` integer columns.
+/// Wraps `operator` in a plan node whose output has `width` integer columns.
 pub fn plan(operator: Operator, width: usize) -> Plan {
     let column = OutputColumn { name: "c".to_owned(), ty: INT4, table: 0, attribute: 0 };
     Plan { operator, columns: vec![column; width].into(), estimate: Estimate::default() }

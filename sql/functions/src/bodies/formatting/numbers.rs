@@ -8,7 +8,7 @@ use super::template::{Anchor, Node, NumberTemplate};
 use crate::bodies::arguments::{float, integer, numeric, reserve_length, text};
 use crate::context::EvalContext;
 
-/// Digits that a `double precision` and a `real` keep in decimal.
+/// The number of significant decimal digits of a `double precision` and of a `real`.
 const DOUBLE_DIGITS: usize = 15;
 const REAL_DIGITS: usize = 6;
 
@@ -65,7 +65,9 @@ impl<'a> Writer<'a> {
         let marks = template.plus || template.minus;
         let brackets = template.brackets && (marks || negative || !template.unfilled);
         let sign_written = if marks {
-            // `MI` and `SG` write the sign themselves; `PL` writes only a plus.
+            // The usual sign before the digits counts as already written if the template has `MI`
+            // or `SG`, which write the sign at their own position. `PL` writes only a plus, so it
+            // leaves the minus to be written.
             template.minus || !template.plus
         } else {
             !negative && template.unfilled && template.anchor.is_none()
@@ -80,7 +82,7 @@ impl<'a> Writer<'a> {
         let last_relevant = (template.unfilled && template.point).then_some(()).and_then(|()| {
             let point = digits.iter().position(|digit| *digit == b'.')?;
             let last = digits.iter().rposition(|digit| *digit != b'0').unwrap_or(point).max(point);
-            // `FM` keeps the digits of `0` patterns.
+            // `FM` drops trailing zeros, except those at positions where the template has a `0`.
             let kept = template.zero_end.saturating_sub(spaces).min(digits.len() - 1);
             Some(if template.zero_end > spaces { last.max(kept) } else { last })
         });
@@ -150,8 +152,8 @@ impl<'a> Writer<'a> {
             self.out.push('0');
             self.in_number = true;
         } else {
-            // Past a float's significant digits there is no digit left, so a NUL is written. `run`
-            // truncates the output at that NUL.
+            // A float has a limited number of significant digits. Beyond them `digits` is
+            // exhausted, so write a NUL character; `run` later truncates the output at that NUL.
             let digit = self.digits.get(self.next).copied().unwrap_or(0);
             if digit == b'.' {
                 if !self.point_is_last() || self.template.unfilled {
@@ -292,7 +294,7 @@ fn write_roman(template: &NumberTemplate, value: &Numeric) -> String {
 #[derive(Clone, Copy)]
 struct Float {
     value: f64,
-    /// The significant decimal digits of its type.
+    /// The number of significant decimal digits of the value's floating-point type.
     precision: usize,
 }
 

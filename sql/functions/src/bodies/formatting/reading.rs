@@ -20,7 +20,7 @@ struct Read {
     julian: i64,
     week: i64,
     week_of_month: i64,
-    /// 1 is Sunday.
+    /// The day of the week, where 1 is Sunday.
     weekday: i64,
     is_iso: bool,
     hour: i64,
@@ -31,7 +31,8 @@ struct Read {
     second_of_day: i64,
     millisecond: i64,
     microsecond: i64,
-    /// The digits that `FF1` to `FF6` round to.
+    /// The number of fractional digits to round seconds to, if the template has one of `FF1` to
+    /// `FF6`.
     precision: Option<i32>,
     zone_sign: Option<i64>,
     zone_hours: i64,
@@ -46,7 +47,7 @@ enum Mode {
     Free,
     /// After `FX`: each template character takes one input character.
     Fixed,
-    /// SQL/JSON: the input must match exactly.
+    /// The mode of SQL/JSON's `.datetime()`: the input must match the template exactly.
     Standard,
 }
 
@@ -61,7 +62,8 @@ fn bad_value(word: &str, value: &str) -> SqlError {
     )
 }
 
-/// The width of a numeric field. It must be exact if the next field follows without a separator.
+/// The number of characters in a numeric field of the input. `exact` is set if the next field
+/// follows without a separator; the number must then fill the whole width.
 #[derive(Clone, Copy)]
 struct Width {
     characters: usize,
@@ -150,8 +152,8 @@ fn take_name(rest: &mut &str, word: &str, names: &[&str], short: bool) -> SqlRes
         .detail("The given value did not match any of the allowed values for this field."))
 }
 
-/// Whether the template uses the ISO week calendar (`true`) or the Gregorian one. Mixing them is an
-/// error.
+/// Whether the template uses the ISO week calendar (`true`) or the Gregorian one (`false`); `None`
+/// if no field decides it. Mixing the two calendars is an error.
 fn calendar_of(list: &[Piece<'_>]) -> SqlResult<Option<bool>> {
     let mut seen = None;
     for piece in list {
@@ -330,7 +332,7 @@ impl Read {
         )
     }
 
-    /// Microseconds since midnight.
+    /// The parsed time of day, in microseconds since midnight.
     fn time(&self, value: &str) -> SqlResult<i64> {
         let or = |given: i64, counted| if given == 0 { counted } else { given };
         let mut hour = or(self.hour, self.second_of_day / 3600);
@@ -357,7 +359,7 @@ impl Read {
             .ok_or_else(|| out_of_field_range(value))
     }
 
-    /// Seconds east of UTC.
+    /// The parsed time zone offset, in seconds east of UTC; `None` if the input has none.
     fn offset(&self, value: &str) -> SqlResult<Option<i32>> {
         if !(0..16).contains(&self.zone_hours) || !(0..60).contains(&self.zone_minutes) {
             return Err(SqlError::new(
@@ -391,7 +393,8 @@ fn read_template(value: &str, template: &str, mut mode: Mode) -> SqlResult<Read>
     let list = pieces(template);
     let mut read = Read { is_iso: calendar_of(&list)? == Some(true), ..Read::default() };
     let mut rest = value;
-    // Each skipped space counts as a match for one literal character of the template.
+    // Count the skipped spaces, because each of them can match one literal character of the
+    // template.
     let mut skipped =
         if matches!(list.first(), Some(Piece::Fixed)) { 0 } else { skip_spaces(&mut rest, mode) };
     for (position, piece) in list.iter().enumerate() {

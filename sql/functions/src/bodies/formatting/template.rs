@@ -8,9 +8,9 @@ use types::{SqlError, SqlResult, sqlstate};
 pub(super) enum Node {
     Nine,
     Zero,
-    /// `.` and `D`, which are equivalent in the C locale.
+    /// The decimal point: `.` or `D`, which are equivalent in the C locale.
     Point,
-    /// `,` and `G`.
+    /// The group (thousands) separator: `,` or `G`.
     Group,
     Currency,
     Roman {
@@ -28,7 +28,7 @@ pub(super) enum Node {
     Character(char),
 }
 
-/// Where the sign of `S` is written.
+/// Whether the `S` pattern writes the sign before or after the number.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Anchor {
     Before,
@@ -41,13 +41,13 @@ pub(super) struct NumberTemplate {
     /// The number of digits before and after the decimal point.
     pub before: usize,
     pub after: usize,
-    /// The number of digits after `V`.
+    /// The number of digit positions after `V`. The value is multiplied by 10 to this power.
     pub shift: usize,
     /// The digit positions of the first `0` before the decimal point, and of the last `0`.
     pub zero_start: Option<usize>,
     pub zero_end: usize,
     pub anchor: Option<Anchor>,
-    /// Digits before `S`.
+    /// The number of digit patterns that precede `S` in the template.
     pub sign_digits: usize,
     pub unfilled: bool,
     pub point: bool,

@@ -5,7 +5,8 @@ use limits::Checked;
 
 const CODE_LENGTH: usize = 6;
 
-/// The digits of a sound at the start of a name, before a vowel, and elsewhere.
+/// The code digits of one sound in each of three contexts: at the start of a name, before a vowel,
+/// and elsewhere.
 type Digits = [&'static str; 3];
 
 /// Letter groups and their pronunciations.
@@ -70,7 +71,8 @@ struct Branch {
     /// The last digit that was coded. The same digit is not appended again unless a sound without a
     /// code comes in between.
     last: Option<char>,
-    /// Whether the last sound was coded as preceding a vowel. The next sound must agree.
+    /// Whether the previous sound was encoded on the assumption that a vowel follows; `None` at the
+    /// start of the name. This alternative is dropped if the next sound contradicts the assumption.
     expects_vowel: Option<bool>,
 }
 
@@ -79,8 +81,9 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// Extends the branch by `sound`, which is followed by `next`. Returns `None` if `sound`
-    /// contradicts `expects_vowel`.
+    /// Returns this alternative encoding extended by the digits of `sound`, which depend on the
+    /// following sound `next`. Returns `None` if the previous digits were chosen on a wrong
+    /// assumption (`expects_vowel`) about whether `sound` is a vowel.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],
@@ -92,7 +95,8 @@ impl Branch {
         Some(Branch { code, last: digits.chars().last(), expects_vowel: Some(is_vowel(next)) })
     }
 
-    /// Adds the branch after those with the same code, which keeps the codes in PostgreSQL's order.
+    /// Adds this alternative encoding to `branches`, unless it is already there. It is placed after
+    /// those with the same code, which keeps the codes in PostgreSQL's order.
     fn join(self, branches: &mut Vec<Branch>) {
         if !branches.contains(&self) {
             let last = branches.iter().rposition(|other| other.code == self.code);

@@ -3,7 +3,7 @@
 use super::Letters;
 
 const VOWEL: &str = "A|E|I|O|U";
-/// After these, C and G are soft.
+/// The front vowels. C and G are pronounced soft when one of them follows.
 const FRONT_VOWEL: &str = "E|I|Y";
 
 pub(super) fn encode(word: &str, length: usize) -> String {
@@ -29,7 +29,8 @@ pub(super) fn encode(word: &str, length: usize) -> String {
     code
 }
 
-/// The code at the cursor, and the number of letters consumed.
+/// Returns the Metaphone code for the letters at the cursor, and the number of letters that it
+/// consumes.
 fn sound(word: &Letters) -> (&'static str, isize) {
     match word.get(0) {
         letter if letter != b'C' && letter == word.get(-1) => ("", 1),

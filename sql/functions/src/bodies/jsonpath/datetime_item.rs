@@ -15,7 +15,7 @@ use crate::context::EvalContext;
 pub(super) enum DatetimeItem {
     Date(i32),
     Time(i64),
-    /// Seconds west of UTC, as in [`Datum::TimeTz`].
+    /// The time of day, and the zone's offset in seconds west of UTC, as in [`Datum::TimeTz`].
     TimeTz(i64, i32),
     Timestamp(i64),
     /// The instant, and the offset of the input in seconds *west* of UTC.
@@ -31,7 +31,7 @@ fn not_recognized(text: &str) -> SqlError {
 }
 
 impl DatetimeItem {
-    /// Without a template, any ISO 8601 form is accepted.
+    /// Parses the argument of `.datetime()`. Without a template, any ISO 8601 form is accepted.
     pub(super) fn read(text: &str, template: Option<&str>) -> SqlResult<DatetimeItem> {
         if let Some(template) = template {
             return DatetimeItem::by_template(text, template);
@@ -51,7 +51,8 @@ impl DatetimeItem {
         DatetimeItem::by_template(text, &iso).map_err(|_| not_recognized(text))
     }
 
-    /// The fields of the template decide the type.
+    /// Parses `text` with a template. The fields that the template contains determine the result
+    /// type: date, time or timestamp, with or without a time zone.
     fn by_template(text: &str, template: &str) -> SqlResult<DatetimeItem> {
         let local =
             |date, time: i64| datetime::date_to_timestamp(date).map(|midnight| midnight + time);

@@ -64,7 +64,8 @@ type Truth = Option<bool>;
 /// Receives an item. Returning `false` stops the evaluation.
 type Emit<'e, 'a> = &'e mut dyn FnMut(Item<'a>) -> SqlResult<bool>;
 
-/// Whether `silent` and predicates suppress this error.
+/// Whether this is a data exception (SQLSTATE class 22). Such errors are suppressed by the `silent`
+/// argument and inside predicates.
 pub(super) fn is_suppressed(error: &SqlError) -> bool {
     error.sqlstate().starts_with("22")
 }
@@ -79,7 +80,8 @@ pub(super) struct Evaluation<'a> {
     object_ids: ObjectIds<'a>,
 }
 
-/// The values of `@` and `last` at one point of the path. `lenient` ignores structural errors.
+/// The evaluation context at one point of a path: the values of `@` and `last`, and whether
+/// structural errors are ignored (`lenient`).
 #[derive(Clone)]
 struct Scope<'a> {
     current: Item<'a>,
@@ -199,7 +201,8 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// All items, arrays unwrapped by one level in lax mode.
+    /// Returns all items that `node` yields. In lax mode, an array is replaced by its elements, one
+    /// level deep.
     fn unwrapped(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Vec<Item<'a>>> {
         let mut list = Vec::new();
         self.items(node, scope, &mut |item| {

@@ -7,8 +7,9 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// Objects that are not part of the document get multiples of this as their ids, which cannot
-/// collide with any offset.
+/// The spacing of the `.keyvalue()` ids of objects that are not part of the document. Objects in
+/// the document use their byte offsets as ids, and multiples of this number are larger than any
+/// offset.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 

@@ -1,8 +1,8 @@
-//! Finds the positions at which a node can end: a Thompson NFA, run as a DFA that is built on
-//! demand.
+//! Finds the text positions at which a match of a subpattern can end. The subpattern is compiled to
+//! a Thompson NFA, which runs as a DFA whose states are built on demand.
 //!
-//! A back reference is approximated by the body of its group, so positions are then only
-//! candidates.
+//! A back reference is approximated by the pattern of its group. With back references, the
+//! positions are therefore only candidates that must be verified.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -11,7 +11,8 @@ use std::rc::Rc;
 use super::characters::{CharacterSet, is_word};
 use super::tree::{Assertion, Direction, Kind, Lookaround, Node, Quantifier, UNBOUNDED};
 
-/// A larger DFA is discarded and built again.
+/// The maximum size of the cached DFA states. A DFA that grows larger is discarded and rebuilt on
+/// demand.
 const MAX_DFA_BYTES: usize = 1 << 20;
 /// A transition table has a column for each ASCII character, and one for the end of the text.
 const COLUMNS: usize = 129;
@@ -19,9 +20,10 @@ const ACCEPT: u32 = 0;
 
 /// A transition holds the next DFA state in its upper bits, and two flags in its lowest bits.
 const STATE_SHIFT: u32 = 2;
-/// A match ends before the character.
+/// A flag in a DFA transition: a match ends just before the character that the transition reads.
 const MATCHED: u32 = 1;
-/// No NFA state remains active after the character.
+/// A flag in a DFA transition: no NFA state remains active after the character that the transition
+/// reads.
 const DEAD: u32 = 2;
 const UNKNOWN: u32 = u32::MAX;
 
@@ -29,7 +31,7 @@ const UNKNOWN: u32 = u32::MAX;
 pub(super) enum Scan {
     Forward,
     Backward,
-    /// Forward, with a new attempt at every position.
+    /// Scans forward for a match that may start at any position (unanchored).
     Search,
 }
 
@@ -51,7 +53,8 @@ enum Instruction {
     Split(u32, u32),
 }
 
-/// The class of an adjacent character, which assertions test.
+/// The kind of character before or after a position in the text. Assertions such as `^` and word
+/// boundaries test it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Neighbor {
     Edge,
@@ -89,8 +92,8 @@ fn holds(assertion: Assertion, before: Neighbor, after: Neighbor) -> bool {
 struct Compiler {
     program: Vec<Instruction>,
     scan: Scan,
-    /// Whether a group's body is being compiled in place of a back reference. Its assertions and
-    /// lookarounds do not apply there.
+    /// Whether the compiler is expanding a back reference into the pattern of its group. The
+    /// group's assertions and lookarounds are omitted from that expansion.
     in_reference: bool,
 }
 
@@ -100,7 +103,8 @@ impl Compiler {
         self.program.len() as u32 - 1
     }
 
-    /// Returns the entry of code that matches `node` and continues at `next`.
+    /// Compiles `node` to instructions that continue at `next` after a match. Returns the address
+    /// of the first instruction.
     fn node(&mut self, node: &Node, next: u32) -> u32 {
         limits::check();
         match &node.kind {
@@ -200,7 +204,8 @@ pub(super) struct Automaton {
     entry: u32,
     scan: Scan,
     dfa: Dfa,
-    /// The step in which each instruction was last visited.
+    /// For each NFA instruction, the value of `steps` when it was last visited. This prevents
+    /// visiting an instruction twice in one step.
     visited: Vec<u64>,
     steps: u64,
 }
@@ -221,8 +226,9 @@ impl Automaton {
         *self.dfa.starts[behind as usize].insert(number)
     }
 
-    /// Computes a transition. `limits::check` may unwind, so the DFA is modified only after the
-    /// last call that can reach it.
+    /// Computes and caches one DFA transition. `limits::check` can unwind, for example on
+    /// cancellation. To keep the DFA consistent, this function modifies it only after the last
+    /// direct or indirect call of `limits::check`.
     #[cold]
     fn step(&mut self, state: u32, character: Option<char>, at: usize, input: Input<'_>) -> u32 {
         limits::check();
@@ -291,8 +297,9 @@ impl Automaton {
 }
 
 impl Input<'_> {
-    /// Scans from `from` to `limit`, and calls `found` at each position where a match ends, until
-    /// `found` returns false. Returns a position before which no match starts.
+    /// Runs the automaton of `node` over the text from `from` to `limit`. Calls `found` at each
+    /// position where a match ends, until `found` returns false. Returns a lower bound for the
+    /// start of the match: no match starts before the returned position.
     pub fn scan(
         self,
         node: &Node,
@@ -329,7 +336,8 @@ impl Input<'_> {
         }
     }
 
-    /// `None` if there is no match; otherwise a position before which no match starts.
+    /// Tests whether `node` matches, scanning from `from`. Returns `None` if it does not. Otherwise
+    /// returns a lower bound for the start of the match.
     pub fn find(self, node: &Node, scan: Scan, from: usize) -> Option<usize> {
         let limit = if scan == Scan::Backward { 0 } else { self.text.len() };
         let mut is_found = false;

@@ -1,5 +1,5 @@
-//! Divides a match among the parts of the pattern, which sets the groups and verifies back
-//! references.
+//! Assigns each part of a regular expression its part of an overall match. This sets the capture
+//! groups and verifies back references.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -85,7 +85,8 @@ impl Captures<'_> {
         is_match
     }
 
-    /// The positions where `left` can end and `right` can start, ordered as in [`Captures::ends`].
+    /// Returns the positions that split `span` so that `left` matches the text before and `right`
+    /// the text after. They are ordered as in [`Captures::ends`].
     fn boundaries(&self, left: &Node, right: &Node, span: &Span) -> Vec<u32> {
         let mut ends = self.ends(left, span.clone());
         if ends.len() > 1 {
@@ -120,7 +121,8 @@ impl Captures<'_> {
         count >= min && found.as_str().is_empty()
     }
 
-    /// Groups keep only the last iteration, so `x{m,n}` is divided as `x{m-1,n-1}x`.
+    /// Assigns the capture groups inside a repetition. Groups capture only the last iteration, so
+    /// `x{m,n}` is split into `x{m-1,n-1}` and a final `x`, and only that `x` is examined.
     fn assign_last(
         &mut self,
         node: &Node,
@@ -140,8 +142,8 @@ impl Captures<'_> {
             .is_some_and(|middle| self.assign(body, middle as usize..span.end))
     }
 
-    /// Depth-first search for the end of each iteration. An iteration may be empty only if that is
-    /// needed to reach the minimum count.
+    /// Divides `span` among the iterations of a repetition, by a depth-first search for the end of
+    /// each iteration. An iteration may be empty only if that is needed to reach the minimum count.
     fn assign_each(
         &mut self,
         body: &Node,

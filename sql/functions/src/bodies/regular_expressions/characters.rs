@@ -1,5 +1,5 @@
-//! Character classes and bracket expressions. Classes are tested, never expanded, so `\w{255}` is
-//! as small as `a{255}`.
+//! Character classes and bracket expressions. A class is stored as a predicate, not as a list of
+//! its characters, so `\w{255}` compiles to no more than `a{255}` does.
 
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
@@ -32,7 +32,8 @@ pub(super) fn is_word(character: char) -> bool {
     character == '_' || is_alphanumeric(character)
 }
 
-/// No-break spaces are not spaces.
+/// Whether the character is in the class `[[:space:]]`, which excludes the no-break spaces and
+/// U+0085.
 fn is_space(character: char) -> bool {
     character.is_whitespace() && !matches!(character, '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}')
 }
@@ -121,8 +122,9 @@ impl CharacterSet {
                 Item::Complement(class) => !(has_class && class(character)),
             })
         };
-        // Only a case pair counts: the Kelvin sign has `k` as its lower case, but is not in
-        // `[a-z]`.
+        // For case-insensitive matching, two characters are equivalent only if each maps to the
+        // other. The Kelvin sign lowercases to `k`, but `k` does not uppercase to it, so it does
+        // not match `[a-z]`.
         let has_other_case = || {
             let (lower, upper) = (lower_char(character), upper_char(character));
             (upper_char(lower) == character && has(lower))

@@ -31,7 +31,8 @@ enum Escape {
     BackReference(usize),
 }
 
-/// The tree, the number of groups, and the flags after embedded options.
+/// Parses a regular expression. Returns its syntax tree, its number of capture groups, and `flags`
+/// updated by the pattern's embedded options, such as `(?i)`.
 pub(super) fn parse(pattern: &str, flags: Flags) -> SqlResult<(Rc<Node>, usize, Flags)> {
     let mut parser =
         Parser { rest: pattern, flags, groups: Vec::new(), depth: 0, in_lookaround: false };
@@ -52,7 +53,8 @@ pub(super) fn parse(pattern: &str, flags: Flags) -> SqlResult<(Rc<Node>, usize, 
 struct Parser<'a> {
     rest: &'a str,
     flags: Flags,
-    /// The body of each group, once it is closed.
+    /// The parsed pattern of each capture group; `None` until the group's closing parenthesis is
+    /// read.
     groups: Vec<Option<Rc<Node>>>,
     depth: usize,
     in_lookaround: bool,
@@ -77,8 +79,8 @@ impl Parser<'_> {
         self.flags.syntax == Syntax::Advanced
     }
 
-    /// The spelling of a parenthesis or brace in the current syntax. Only basic syntax keeps the
-    /// backslash.
+    /// Returns how the current syntax spells a parenthesis or brace, given its escaped form such as
+    /// `\(`. Basic regular expressions need the backslash; the other syntaxes omit it.
     fn spelled(&self, escaped: &'static str) -> &'static str {
         &escaped[usize::from(!self.is_basic())..]
     }

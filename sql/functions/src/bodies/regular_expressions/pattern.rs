@@ -40,7 +40,8 @@ impl<'t> Match<'t> {
     }
 }
 
-/// The offset after the character at `at`. At the end of the text, the text's length plus one.
+/// Returns the byte offset after the character at `at`. If `at` is the end of the text, returns the
+/// text's length plus one.
 fn after(text: &str, at: usize) -> usize {
     at + text[at..].chars().next().map_or(1, char::len_utf8)
 }
@@ -67,7 +68,8 @@ impl Pattern {
         Input { text, is_ascii: self.is_ascii, allocated_bytes: &self.allocated_bytes }
     }
 
-    /// A position before which no match starts; `None` if there is no match.
+    /// Returns a lower bound for the start of the first match at or after `from`; `None` if there
+    /// is no match.
     fn earliest_start(&self, text: &str, from: usize) -> Option<usize> {
         let scan = if self.is_anchored { Scan::Forward } else { Scan::Search };
         text.get(from..).and_then(|_| self.input(text).find(&self.root, scan, from))
@@ -81,7 +83,8 @@ impl Pattern {
         }
     }
 
-    /// The leftmost match at or after byte `from`. Constraints see the whole text.
+    /// Finds the leftmost match that starts at or after byte `from`. Anchors and lookarounds still
+    /// see the text before `from`.
     pub fn find_at<'t>(&self, text: &'t str, from: usize) -> Option<Match<'t>> {
         let mut start = self.earliest_start(text, from)?;
         let (input, root) = (self.input(text), &*self.root);

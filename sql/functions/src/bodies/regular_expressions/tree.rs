@@ -1,4 +1,5 @@
-//! The syntax tree of a pattern, shaped by the rules of greediness (PostgreSQL's manual, 9.7.3.5).
+//! The syntax tree of a regular expression. Its shape follows PostgreSQL's rules for which parts of
+//! a pattern are greedy (section 9.7.3.5 of the manual).
 
 use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
@@ -61,26 +62,29 @@ pub(super) enum Kind {
     /// A concatenation without capture groups, so the boundaries between its parts need not be
     /// found.
     Sequence(Vec<Rc<Node>>),
-    /// A concatenation in which the greediness of the left part decides the boundary.
+    /// A concatenation of two parts. The greediness of the left part decides where the match is
+    /// divided between them.
     Pair([Rc<Node>; 2]),
     Alternatives(Vec<Rc<Node>>),
     Repeat(Rc<Node>, Quantifier),
     Group(usize, Rc<Node>),
-    /// A group's number and body.
+    /// A back reference such as `\1`. Holds the number and the pattern of the group that it refers
+    /// to.
     BackReference(usize, Rc<Node>),
 }
 
 pub(super) struct Node {
     pub kind: Kind,
     pub preference: Option<Preference>,
-    /// Whether it has both greedy and non-greedy parts.
+    /// Whether this subpattern has both greedy and non-greedy parts.
     is_mixed: bool,
-    /// The numbers of the groups in it.
+    /// The numbers of the capture groups inside this subpattern.
     pub groups: Range<usize>,
     pub has_back_reference: bool,
     pub size: usize,
     height: usize,
-    /// Built on first use, one for each [`super::automaton::Scan`].
+    /// The automata that match this node, one for each kind of [`super::automaton::Scan`]. Each is
+    /// built on first use.
     pub automata: [OnceCell<Box<RefCell<Automaton>>>; 3],
 }
 
@@ -147,7 +151,8 @@ impl Node {
         }))
     }
 
-    /// Whether the node has no groups or back references, so that its match need not be divided.
+    /// Whether the node contains no capture groups or back references. The boundaries between its
+    /// parts then need not be determined after a match.
     pub fn is_plain(&self) -> bool {
         self.groups.is_empty() && !self.has_back_reference
     }
@@ -165,8 +170,8 @@ impl Node {
         }
     }
 
-    /// Builds a concatenation. Adjacent plain atoms of the same greediness are merged into one
-    /// sequence.
+    /// Builds a concatenation. Adjacent atoms that have the same greediness and contain no capture
+    /// groups or back references are merged into one sequence.
     pub fn concatenation(atoms: Vec<Rc<Node>>) -> SqlResult<Rc<Node>> {
         if atoms.iter().all(|atom| atom.is_plain()) {
             return Node::new(Kind::Sequence(atoms));

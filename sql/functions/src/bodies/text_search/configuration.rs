@@ -9,7 +9,7 @@ use crate::bodies::arguments::integer;
 use crate::context::EvalContext;
 
 pub const SIMPLE_CONFIGURATION: Oid = 3748;
-/// Longer words are not indexed.
+/// The maximum length of a word that text search indexes, in bytes. Longer words are skipped.
 const MAX_WORD_BYTES: usize = 2046;
 
 /// Pairs of token type and dictionary, in the order in which the dictionaries are consulted.
@@ -78,8 +78,9 @@ impl Configuration {
             .map(|mapping| (mapping.1, mapping.2))
     }
 
-    /// `None` if no dictionary recognizes the token. A stop word is `Some(None)`, because it takes
-    /// up a position.
+    /// Normalizes a token to a lexeme with the configuration's dictionaries. Returns `None` if no
+    /// dictionary recognizes the token. Returns `Some(None)` for a stop word, which has no lexeme
+    /// but still takes up a position.
     pub fn lexize(&self, kind: Kind, token: &str) -> Option<Option<String>> {
         let mut filtered = None;
         for (_, dictionary) in self.dictionaries(kind).filter(|_| token.len() <= MAX_WORD_BYTES) {

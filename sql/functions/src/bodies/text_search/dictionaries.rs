@@ -17,7 +17,7 @@ pub const SNOWBALL_TEMPLATE: Oid = 12_347;
 pub const UNACCENT_TEMPLATE: Oid = 15_020;
 pub const SIMPLE_DICTIONARY: Oid = 3765;
 pub const UNACCENT_DICTIONARY: Oid = 15_021;
-/// Longer words are not stemmed.
+/// The maximum length of a word that is stemmed, in bytes.
 const MAX_STEM_BYTES: usize = 1000;
 
 /// The Snowball project's English stop words. PostgreSQL's `english` uses the same list, and the
@@ -35,7 +35,7 @@ pub struct Language {
     pub name: &'static str,
     pub dictionary: Oid,
     algorithm: Algorithm,
-    /// ISO 639-1; empty if it has no stop words.
+    /// The language's ISO 639-1 code, which selects its stop words; empty if it has none.
     code: &'static str,
     stop_words: OnceLock<HashSet<&'static str>>,
 }
@@ -49,7 +49,7 @@ const fn language(
     Language { name, dictionary, algorithm, code, stop_words: OnceLock::new() }
 }
 
-/// English comes first.
+/// The built-in text search languages. English is the first entry.
 pub static LANGUAGES: [Language; 18] = [
     language("english", 12_360, Algorithm::English, "en"),
     language("arabic", 15_030, Algorithm::Arabic, ""),
@@ -113,7 +113,7 @@ pub enum Dictionary {
 }
 
 pub(super) enum Lexized {
-    /// Not recognized; the next dictionary gets the token.
+    /// The dictionary does not recognize the token, so the token is passed to the next dictionary.
     Unknown,
     /// The next dictionary gets this word in place of the token.
     Filtered(String),

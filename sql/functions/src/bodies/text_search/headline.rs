@@ -162,8 +162,9 @@ fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
         && word.operands.is_empty()
 }
 
-/// Returns sets of word positions. Any run of words that satisfies the query must contain a
-/// position from each set. Returns `None` if the document does not match.
+/// Returns sets of word positions that narrow the search for a match: a range of words can satisfy
+/// the query only if it contains a position from each set. Returns `None` if the document does not
+/// match.
 fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<MatchPositions>> {
     limits::check();
     match query {
@@ -233,8 +234,8 @@ fn covers(words: &[Word<'_>], query: &Query, operands: &[&Operand]) -> Vec<(usiz
         .collect()
 }
 
-/// Extends or truncates a cover to the requested length, avoiding ends for which [`is_bad_end`] is
-/// true.
+/// Extends or truncates a cover (a range of words that satisfies the query) to the requested
+/// headline length. It avoids beginning or ending on a word for which [`is_bad_end`] is true.
 fn fitted(
     words: &[Word<'_>],
     (first, last): (usize, usize),
@@ -265,8 +266,9 @@ fn fitted(
     start..end
 }
 
-/// Picks the best excerpt: one that contains its whole cover, then the one with the most query
-/// words, then one with a good last word.
+/// Picks the best excerpt for a headline. A cover is a range of words that satisfies the query. In
+/// order of priority, the best excerpt contains its whole cover, has the most query words, and ends
+/// with a suitable word.
 fn best_excerpt(
     words: &[Word<'_>],
     covers: &[(usize, usize)],
@@ -290,7 +292,8 @@ fn best_excerpt(
     0..end
 }
 
-/// A part of a cover that fits in a fragment and has a query word at both ends.
+/// A passage of the document that is short enough for one headline fragment, and begins and ends
+/// with a query word.
 struct Piece {
     range: std::ops::Range<usize>,
     /// The number of words, and how many of them match the query.
@@ -298,7 +301,8 @@ struct Piece {
     marked: usize,
 }
 
-/// Splits a cover into pieces of at most `most_words` words.
+/// Splits a cover, a range of words that satisfies the query, into pieces of at most `most_words`
+/// words.
 fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) -> Vec<Piece> {
     let is_marked = |at: &usize| !words[*at].operands.is_empty();
     let mut found = Vec::new();
@@ -327,8 +331,8 @@ fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) 
     found
 }
 
-/// Selects the pieces with the most query words, preferring shorter ones, and extends each into a
-/// fragment.
+/// Builds a headline from several fragments. It selects the matching passages with the most query
+/// words, preferring shorter ones, and extends each with surrounding words.
 fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -> String {
     let mut left: Vec<Piece> =
         covers.iter().flat_map(|cover| pieces(words, *cover, options.most_words)).collect();
@@ -404,7 +408,8 @@ fn written(words: &[Word<'_>], range: std::ops::Range<usize>, options: &Options)
     out
 }
 
-/// The optional options argument of `ts_headline` on JSON.
+/// Returns the options string of `ts_headline` on JSON, or the empty string if that argument was
+/// omitted.
 fn options_of(arguments: &[Datum]) -> SqlResult<&str> {
     if arguments.len() > 2 { text(arguments, 2) } else { Ok("") }
 }

@@ -5,7 +5,7 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::array;
 
-/// Weights of D, C, B and A.
+/// The ranking weights of the labels D, C, B and A, in this order.
 pub(super) type Weights = [f32; 4];
 const DEFAULT_WEIGHTS: Weights = [0.1, 0.2, 0.4, 1.0];
 const LARGEST_DISTANCE: i32 = 1 << 14;
@@ -62,8 +62,8 @@ fn weight_of(weights: &Weights, position: Position) -> f32 {
     weights[usize::from(position.weight & 3)]
 }
 
-/// The positions of a lexeme, and whether they are real. A stripped lexeme gets the dummy position
-/// 0.
+/// Returns a lexeme's positions and `true`. A lexeme whose positions were stripped gets the dummy
+/// position 0 and `false`.
 fn positions(list: &[Position]) -> (Vec<Position>, bool) {
     if list.is_empty() {
         (vec![Position { at: 0, weight: 0 }], false)
@@ -272,7 +272,8 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
     density as f32
 }
 
-/// The next cover at or after `start`, as indexes into `places`.
+/// Finds the next cover (a minimal range of positions that satisfies the query) at or after
+/// `start`. Returns its first and last index in `places`.
 fn cover(
     places: &[Place],
     query: &Query,

@@ -1,9 +1,10 @@
 //! `ts_rewrite`, which replaces parts of a query regardless of the order of AND and OR operands;
 //! also `ts_stat`.
 //!
-//! Chains of one operator are flattened and sorted, so that equivalent queries compare equal and a
-//! partial chain is a sublist. The sort order is visible in the result, so it is PostgreSQL's:
-//! operators before words, and words by checksum.
+//! Nested uses of the same operator, such as `a & b & c`, are flattened into one sorted list of
+//! operands. Equivalent queries then compare equal, and `a & c` can be found as a sublist. The sort
+//! order shows in the result, so it follows PostgreSQL: operators before words, and words by
+//! checksum.
 
 use std::cmp::Ordering;
 
@@ -96,7 +97,8 @@ impl Node {
             Node::Operator { operator, children, .. } => (operator, children),
         };
         limits::check_depth(children.len(), Query::MAX_OPERATORS);
-        // Join the first two children, then the rest in reverse order.
+        // Rebuild the binary tree: the loop below joins the first two children, then adds the
+        // remaining children from last to first.
         children.get_mut(2..).unwrap_or_default().reverse();
         let mut whole: Option<Query> = None;
         for child in children.into_iter().map(Node::into_query) {
@@ -187,7 +189,8 @@ pub(crate) fn tsquery_rewrite(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     written(changed.map_or(Query::Empty, Node::into_query))
 }
 
-/// `ts_rewrite(query, text)`: targets and substitutes are the rows of a query.
+/// `ts_rewrite(query, text)`: runs the SQL query `text`, each of whose rows is a `tsquery` to find
+/// and its replacement.
 pub(crate) fn tsquery_rewrite_query(
     context: &dyn EvalContext,
     arguments: &[Datum],

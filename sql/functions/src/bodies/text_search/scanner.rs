@@ -34,13 +34,14 @@ fn is_ascii_letter(next: char) -> bool {
     next.is_ascii_alphabetic()
 }
 
-/// Letters and digits, with at least one letter.
+/// Scans a word of letters and digits that contains at least one letter. Returns the text after it.
 fn word(text: &str) -> Option<&str> {
     text.strip_prefix(is_alphanumeric)?;
     run(digits(text).unwrap_or(text), |next| is_alphanumeric(next) || is_mark(next))
 }
 
-/// Chooses among the kinds for ASCII letters, any letters, and letters with digits.
+/// Returns the token kind `mixed` if the word contains a digit, `ascii` if it has only ASCII
+/// letters, and otherwise `letters`.
 pub(super) fn word_kind(word: &str, [ascii, letters, mixed]: [Kind; 3]) -> Kind {
     if word.contains(|next: char| next.is_ascii_digit()) {
         mixed
@@ -56,7 +57,8 @@ fn exponent(text: &str) -> Option<Scanned<'_>> {
     Some((Kind::Scientific, digits(rest.strip_prefix(['+', '-']).unwrap_or(rest))?))
 }
 
-/// Continues a number after its first digits.
+/// Scans the rest of a number token. `rest` is the text after its leading digits, and `integer` is
+/// the token kind to report if nothing follows them.
 fn number(mut rest: &str, integer: Kind) -> Scanned<'_> {
     let mut kind = integer;
     while let Some(after) = rest.strip_prefix('.').and_then(digits) {
@@ -65,7 +67,7 @@ fn number(mut rest: &str, integer: Kind) -> Scanned<'_> {
     exponent(rest).filter(|_| kind != Kind::Version).unwrap_or((kind, rest))
 }
 
-/// Continues an email address at its `@`.
+/// Scans the rest of an email address, starting at its `@`.
 fn email(rest: &str) -> Option<Scanned<'_>> {
     let domain = rest.strip_prefix('@')?;
     let is_number = digits(domain).and_then(exponent).is_some();
@@ -74,7 +76,8 @@ fn email(rest: &str) -> Option<Scanned<'_>> {
         .map(|found| (Kind::Email, found.1))
 }
 
-/// An email address, or a host name that ends in a dot and at least two letters, with its port.
+/// Scans an email address or a host name. A host name must end in a dot and at least two letters,
+/// and may be followed by a port.
 fn host(text: &str) -> Option<Scanned<'_>> {
     let label = |text| run(text, |next| next.is_ascii_alphanumeric());
     let (mut rest, mut end) = (label(text)?, None);
@@ -104,7 +107,7 @@ fn parent_directory(text: &str) -> Option<&str> {
         .filter(|rest| rest.chars().next().is_none_or(|next| next == '/' || next.is_whitespace()))
 }
 
-/// One more extension or component of a path.
+/// Scans one more `.extension` or `/component` of a file path. Returns the text after it.
 fn file_step(text: &str) -> Option<&str> {
     let Some(mut rest) = text.strip_prefix('/') else { return file_name(text.strip_prefix('.')?) };
     while rest.starts_with("./") || rest.starts_with("~/") {
@@ -114,7 +117,8 @@ fn file_step(text: &str) -> Option<&str> {
     parent_directory(rest).or_else(|| file_name(rest.strip_prefix(['.', '~']).unwrap_or(rest)))
 }
 
-/// Continues a path after its first step.
+/// Scans the remaining components of a file path. `first` is the text after the path's first
+/// component, or `None` if that component was invalid.
 fn file(first: Option<&str>) -> Option<Scanned<'_>> {
     std::iter::successors(first, |rest| file_step(rest)).last().map(|rest| (Kind::File, rest))
 }

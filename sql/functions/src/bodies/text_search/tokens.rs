@@ -36,7 +36,7 @@ impl Kind {
     }
 }
 
-/// Aliases and descriptions, by number.
+/// The alias and description of each token type, in the order of the type numbers.
 pub const KINDS: [(&str, &str); 23] = [
     ("asciiword", "Word, all ASCII"),
     ("word", "Word, all letters"),

@@ -66,7 +66,7 @@ static RULES: LazyLock<HashMap<char, String>> = LazyLock::new(|| {
     rules
 });
 
-/// `None` if nothing changes.
+/// Returns `text` without accents, or `None` if that would not change it.
 pub(super) fn unaccented(text: &str) -> Option<String> {
     if text.is_ascii() {
         return None;
