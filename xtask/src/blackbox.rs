@@ -18,7 +18,7 @@ pub struct Options {
     rest: Vec<String>,
 }
 
-/// One long run instead of many short ones.
+/// Options of `cargo xtask soak`, which does one long test run instead of many short ones.
 #[derive(clap::Args)]
 pub struct SoakOptions {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]

@@ -23,10 +23,10 @@ use crate::tiers::{self, Tier};
 type Outcome = Result<(), String>;
 
 const LOWEST_PRIORITY: i32 = 19;
-/// The part of the corpus that also runs with tiny thresholds.
+/// The areas of the differential test corpus that are run again with tiny size thresholds.
 const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
 
-/// What to run instead of the base tier.
+/// The options that select what to run instead of the default (base) tier of tests.
 #[derive(Args)]
 pub struct Options {
     /// Real nodes and clusters under kills, cut links, bad clocks and failing disks.
@@ -87,7 +87,7 @@ fn other_tiers(options: &Options) -> Outcome {
     let build = || {
         let metadata = tiers::metadata()?;
         if options.compat {
-            // The Rust driver's example, which `tests/run failover` starts.
+            // Build the Rust driver's example too, because `tests/run failover` starts it.
             step(cargo().args(["build", "--workspace", "--tests", "--example", "transfers"]))?;
             tester = Some(differential_program()?);
         }
@@ -121,7 +121,8 @@ fn server() -> Result<PathBuf, String> {
 }
 
 fn background_lints() -> Outcome {
-    // On Linux the priority belongs to this thread and the processes that it starts.
+    // On Linux, this lowers the priority only of the calling thread and of the processes that it
+    // starts.
     rustix::process::setpriority_process(None, LOWEST_PRIORITY)
         .map_err(|error| format!("could not lower the priority: {error}"))?;
     lints()

@@ -18,7 +18,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/vendor-completions/_quorate"),
     ("fish", "share/fish/vendor_completions.d/quorate.fish"),
 ];
-/// Installed in `share/doc/quorate`.
+/// The files and folders that are installed in `share/doc/quorate`.
 const DOCUMENTS: [&str; 6] =
     ["README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docs", "deploy"];
 const UNIT: &str = "lib/systemd/system/quorate.service";
@@ -84,7 +84,7 @@ struct Package<'a> {
 }
 
 impl Package<'_> {
-    /// Returns the file's name in the staging directory.
+    /// Builds the tarball, and returns its file name in the staging directory.
     fn tarball(&self) -> Outcome<String> {
         let folder = format!("quorate-{}-linux-{}", self.version, std::env::consts::ARCH);
         let prefix = self.staging.join(&folder);
@@ -100,7 +100,7 @@ impl Package<'_> {
         output(tar.args(["--file", &name, &folder]).current_dir(self.staging)).map(|_| name)
     }
 
-    /// Returns the file's name in the staging directory.
+    /// Builds the Debian package, and returns its file name in the staging directory.
     fn deb(&self) -> Outcome<String> {
         let architecture = output(Command::new("dpkg").arg("--print-architecture"))
             .map_err(|error| format!("{error}; without dpkg, use --format tar"))?;
@@ -162,7 +162,8 @@ impl Package<'_> {
     }
 }
 
-/// A pre-release sorts before its release in Debian only with a tilde.
+/// Converts a version to Debian's form, in which a pre-release needs a tilde to sort before its
+/// release.
 fn debian_version(version: &str) -> String {
     version.replace('-', "~")
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use launch::workspace::test_program;
 
-// The program parses these arguments itself, `--help` included.
+// Arguments that `xtask` passes on to another program without parsing them, including `--help`.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 pub struct Forwarded {

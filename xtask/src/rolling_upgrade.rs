@@ -44,7 +44,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     step(test.arg(old).env("QUORATE_BIN", new))
 }
 
-/// An absolute path, because the test runs in the workspace's root.
+/// Makes the path of an existing file absolute, because the test runs with the workspace's root as
+/// its working directory.
 fn existing(path: &Path) -> Result<PathBuf, String> {
     path.canonicalize().map_err(|error| failed(path, &error))
 }

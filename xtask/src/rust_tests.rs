@@ -34,7 +34,8 @@ impl RustTests {
         Ok(RustTests { tier, targets, nextest_binaries: Some(path) })
     }
 
-    /// Whether [`RustTests::run`] waits while another cargo command builds.
+    /// Whether [`RustTests::run`] needs cargo's build lock, and so would wait for any other cargo
+    /// command that is building.
     pub fn needs_build_lock(&self) -> bool {
         self.nextest_binaries.is_none()
     }

@@ -9,7 +9,7 @@ use launch::workspace::{cargo, root};
 /// The markers around the table of mutants in `docs/internals/evidence.md`.
 const MARKERS: (&str, &str) =
     ("<!-- mutants: written by `cargo xtask sim --mutants` -->", "<!-- mutants: end -->");
-/// The markers around the table of the cluster simulator.
+/// The markers around the cluster simulator's table of mutants in `docs/internals/evidence.md`.
 const CLUSTER_MARKERS: (&str, &str) = (
     "<!-- cluster mutants: written by `cargo xtask sim --cluster --mutants` -->",
     "<!-- cluster mutants: end -->",
@@ -48,7 +48,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     let package = if options.cluster { "simulation-cluster" } else { "simulation-core" };
     program.args(["run", "--quiet", "--package", package]);
     if options.cluster && options.seed.is_none() {
-        // A seed gives the same run in both profiles, so a single replay skips the optimized build.
+        // Use the optimized profile, except for the replay of a single seed. A seed produces the
+        // same events in both profiles, so a replay need not wait for the optimized build.
         program.args(["--profile", "simulation"]);
     }
     program.arg("--");
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_text_between_the_markers_is_replaced() {
+    fn generated_docs_table_replaces_only_the_text_between_its_markers() {
         let text = format!("a\n{}\nold\n{}\nb\n", MARKERS.0, MARKERS.1);
         let expected = format!("a\n{}\n\nnew\n\n{}\nb\n", MARKERS.0, MARKERS.1);
         assert_eq!(replace_table(&text, "new\n", MARKERS), Some(expected));

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_failed_tests_are_listed() {
+    fn junit_summary_lists_only_failed_tests() {
         let report = r#"<testsuites><testsuite name="s">
             <testcase name="passes"/>
             <testcase name="fails">

@@ -45,9 +45,9 @@ use serde_json::Value;
 /// One violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
-    /// Relative to the root.
+    /// The file's path, relative to the workspace root.
     pub path: String,
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: usize,
     pub rule: &'static str,
     pub message: String,

@@ -1,27 +1,27 @@
-//! Which tier runs which test.
+//! Assigns each test to a tier, a group of tests that are run together.
 //!
-//! A Rust test belongs to the tier of its target. The exception is a test in a module named
-//! `needs_setup`, which belongs to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks these
-//! tables against the tree.
+//! A Rust test belongs to the tier of its Cargo target. The exception is a test in a module named
+//! `needs_setup`, which belongs to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks the
+//! tables in this file against the source tree.
 
 use launch::workspace::cargo;
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// Needs only Rust and a C compiler.
+    /// Tests that need only Rust and a C compiler.
     Base,
-    /// Real nodes under faults.
+    /// Tests that inject faults into real nodes.
     Faults,
-    /// Needs what `tests/setup` installs, or root.
+    /// Tests that need root, or the software that `tests/setup` installs.
     Compat,
 }
 
 /// The test filter for tests that need third-party programs, mounts or network namespaces.
 pub const NEEDS_SETUP: &str = "needs_setup::";
 
-/// The integration tests that start real nodes. Those of other packages, and all unit tests, are in
-/// [`Tier::Base`].
+/// The integration test targets that start real nodes, each with its package and tier. The tests of
+/// packages that are not listed, and all unit tests, are in [`Tier::Base`].
 pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("tests", "formats", Tier::Base),
     ("tests", "smoke", Tier::Base),
@@ -34,14 +34,15 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("consistency", "bounded", Tier::Faults),
 ];
 
-/// The parts of `tests/run` in [`Tier::Compat`], as two sequences that run side by side.
+/// The parts of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in parallel,
+/// and the parts of each list run in order.
 pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["psql", "catalogs", "drivers", "failover", "pgbench", "recycle", "applications-quick"],
     &["orms", "deploy", "console"],
 ];
 
-/// The parts of `tests/run` that no tier runs by name. `dumps` runs within `orms`; `crates` and
-/// `applications` are long campaigns.
+/// The parts of the `tests/run` script that no test tier runs by name. `dumps` runs as part of
+/// `orms`; `crates` and `applications` take a long time.
 pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
 
 /// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.
@@ -120,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn each_target_is_selected_by_one_tier() {
+    fn each_cargo_test_target_is_selected_by_one_test_tier() {
         let selected = |tier: Tier| tier.cargo_targets(&metadata("backup")).unwrap().join(" ");
         assert_eq!(selected(Tier::Base), "--workspace --lib --bins --test model --test wire");
         assert_eq!(selected(Tier::Faults), "--workspace --test backup");
     }
 
     #[test]
-    fn an_unlisted_server_test_is_an_error() {
+    fn server_test_target_without_a_test_tier_is_an_error() {
         let error = Tier::Base.cargo_targets(&metadata("new")).unwrap_err();
         assert_eq!(error, "test target new is in no tier");
     }

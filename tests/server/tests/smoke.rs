@@ -1,5 +1,5 @@
-//! One pass through a real cluster: three nodes lose their leader under load, and a restore has
-//! every transfer.
+//! A smoke test of a real cluster: three nodes run bank transfers and lose their leader, and a
+//! restore from the backup must contain every transfer.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

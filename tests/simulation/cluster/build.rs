@@ -1,5 +1,5 @@
-//! Exports `getrandom` from the programs of this package, so that libraries which look it up by
-//! name find ours.
+//! Exports the simulator's seeded `getrandom` from this package's programs, so that libraries which
+//! look up that symbol at run time get it instead of the system's.
 
 fn main() {
     println!("cargo:rustc-link-arg=-Wl,--export-dynamic-symbol=getrandom");

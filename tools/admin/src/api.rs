@@ -21,7 +21,7 @@ pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
 pub const OPTIONS_PATH: &str = "/api/v1/options";
 pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
 /// The route from which `quorate demo` fetches a node's report for the web console. A request
-/// carries the command token, and the newest time slot for which the caller already has a sample.
+/// carries the command token, and identifies the newest metrics sample that the caller already has.
 pub const REPORT_PATH: &str = "/console/report";
 
 /// Commands about the cluster version.
@@ -55,7 +55,8 @@ pub enum Line {
 pub struct EndpointReport {
     pub id: String,
     pub epoch: u64,
-    /// `None` while the endpoint has no primary and queues new writer connections.
+    /// The id of the cluster to which the endpoint routes writers. `None` while the endpoint knows
+    /// no primary and queues new writer connections.
     pub primary: Option<String>,
 }
 

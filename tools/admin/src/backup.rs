@@ -21,8 +21,8 @@ use crate::local_node::LocalNode;
 use crate::restore::{ProgressDisplay, open_engine, resolve};
 use crate::{http_client, status};
 
-// This is not a doc comment, because clap would use one as the help text of every command that
-// includes these options with `#[command(flatten)]`.
+// The backup options of a node. This is not a doc comment, because clap would use one as the help
+// text of every command that includes these options with `#[command(flatten)]`.
 #[derive(Clone, Debug, Args)]
 pub struct BackupOptions {
     /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops. A setting of the
@@ -53,7 +53,8 @@ pub fn absolute(key_file: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
 }
 
 impl BackupOptions {
-    /// The URL is parsed here, because clap's error would print a URL that was rejected for
+    /// Converts the options to a change of the backup settings. The archive URL is parsed here
+    /// instead of by clap, because clap's error message would print a URL that was rejected for
     /// containing a secret.
     pub fn change(&self) -> Result<SettingsChange, Exit> {
         let turn_off = self.archive.as_deref().is_some_and(units::is_off);

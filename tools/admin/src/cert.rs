@@ -165,8 +165,8 @@ fn revoke(directory: &Path, file: &Path, kind: Kind) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Whether the host is a node's reserved name, which would let the certificate impersonate that
-/// node. The endpoint's names are in the same zone and are allowed.
+/// Whether `host` is a name reserved for a node, which would let a certificate with it impersonate
+/// that node. The names of `quorate endpoint` are in the same DNS zone, but are allowed.
 fn is_node_name(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let id = host.strip_prefix("node-").and_then(|rest| rest.strip_suffix(".quorate.internal"));
@@ -261,7 +261,8 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // Only the previous CA is kept. Any older one was replaced by an earlier rotation.
+        // Keep trusting only the CA that is being replaced. Any older CA was already replaced by an
+        // earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),

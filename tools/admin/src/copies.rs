@@ -46,7 +46,8 @@ fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
         let message = format!("{} is not a Quorate data directory", path.display());
         Exit::new(Code::DataDirectory, message)
     };
-    // Checked first, because taking the lock would create the directory.
+    // Check that the directory belongs to a node before locking it, because taking the lock would
+    // create a missing directory.
     data_directory::role(path).ok_or_else(missing)?;
     let lock = DirectoryLock::take(path)?;
     let identity = lock.identity()?.ok_or_else(missing)?;

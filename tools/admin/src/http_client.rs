@@ -11,9 +11,9 @@ use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 
-/// The longest body that is read as a whole.
+/// The size limit for a response body that is read into memory at once.
 const MAXIMUM_BODY_BYTES: usize = 1 << 20;
-/// Long enough for a command that waits for a commit.
+/// The time limit of a request. It is long enough for a command that waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -13,8 +13,8 @@ const VARIABLE: &str = "QUORATE_DATA_DIR";
 const DEFAULT_DIRECTORY: &str = "quorate-data";
 const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:8432";
 
-// This is not a doc comment, because clap would use one as the help text of every command that
-// includes these options with `#[command(flatten)]`.
+// The options that select a node on this machine. This is not a doc comment, because clap would use
+// one as the help text of every command that includes these options with `#[command(flatten)]`.
 #[derive(Clone, Debug, Args)]
 pub struct LocalNode {
     /// Data directory of a node on this machine [default: quorate-data].
@@ -81,7 +81,8 @@ impl LocalNode {
         if std::env::var_os(VARIABLE).is_some_and(|value| value == *named) {
             return Ok(None);
         }
-        // The stored password is only sent to the node's own address.
+        // Omit the stored password for an explicit host. It may be sent only to the node's own
+        // address.
         let port = self.sql_target()?.port;
         Ok(Some(SqlTarget { host: host.to_owned(), port, password: None, ca_file: None }))
     }

@@ -137,7 +137,7 @@ impl RecoverOptions {
     }
 
     async fn recover_with_loss(&self, plan: &Preview) -> Result<(), Exit> {
-        // The node may restart before it responds.
+        // Ignore a `NotReady` error, because the node may restart before it responds.
         if let Err(exit) = self.request(true).await
             && exit.code != Code::NotReady
         {

@@ -24,12 +24,12 @@ use storage::{DiskEngine, DiskOptions};
 
 use crate::backup::{absolute, print_line};
 
-/// A live archiver extends the restorable window within this time, plus the archive's idle
-/// interval.
+/// A running archiver advances the latest restorable time within this many seconds. While the
+/// database is idle, it may take the archive's idle interval in addition.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Added to the archive's idle interval. An idle archiver may be late, because it checks less often
-/// whether a manifest edit is due, and has to reconnect.
+/// The tolerance added to the interval at which an idle database's archive is extended. An idle
+/// archiver may be late, because it checks for work less often and has to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
@@ -123,7 +123,8 @@ pub fn open_engine(folder: &Path) -> Result<DiskEngine, Exit> {
     Ok(DiskEngine::open(folder, &options).map_err(archive::Error::from)?)
 }
 
-/// Resolves `--to`. Waits for a time that has just passed and is about to be archived.
+/// Converts the value of `--to` to a timestamp. If it names a time that has just passed and is not
+/// archived yet, waits until the archive reaches it.
 pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     let target = Target::parse(to, WallTime::now())?;
     let mut has_explained = false;
@@ -152,16 +153,16 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// How many seconds the archiver is overdue: the age of the `latest` restorable time, minus the
-/// interval at which the archive of an idle database is extended.
+/// How many seconds the archiver is behind schedule: the age of the `latest` restorable time, minus
+/// the interval at which the archiver extends the archive while the database is idle.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
     WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
-/// Whether manifest edits may have been lost: the archive has layer files that no edit references,
-/// and no archiver is extending the restorable window. A running archiver also has such files, but
-/// only briefly.
+/// Whether the end of the archive's manifest may have been lost. The sign is that the archive has
+/// data files which the manifest does not reference, while no archiver is advancing the latest
+/// restorable time. A running archiver also leaves such files, but only briefly.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
     // A loss that the manifest already records is reported elsewhere, with its own message.
@@ -182,7 +183,8 @@ async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     }
 }
 
-/// Blocks its thread: nothing else runs in this process.
+/// Runs a restore or a clone. It blocks its thread, which is acceptable because nothing else runs
+/// in this process.
 pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let (started, path) = (Instant::now(), &options.data_dir);
     data_directory::check_restorable(path)?;
@@ -238,7 +240,8 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The last step of a restore or clone, after which a node can start on the directory.
+/// Writes the node's identity into the data directory. This is the last step of a restore or clone:
+/// afterwards a node can start on the directory.
 fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirectory, Exit> {
     let shape = archive.manifest().shape().clone();
     // `secure` is a placeholder. The options of the node's first start decide whether it uses TLS.
@@ -250,12 +253,13 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
     lock.open(&config, || Identity::new_cluster(&config))
 }
 
-/// Returns true if the directory holds an interrupted restore with the same archive `pin`, which
-/// can be resumed. Otherwise deletes the rows that an earlier restore has left.
+/// Returns `true` if the directory holds an interrupted restore that can be resumed, because it
+/// used the same `pin` (the name under which a restore protects archive files). Otherwise deletes
+/// the rows that an earlier restore has left.
 fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
     let Some(earlier) = Origin::read(path)? else { return Ok(false) };
     let storage = path.join("storage");
-    // An engine whose creation was interrupted may not open.
+    // Resume only if the storage engine opens. It may not open if its creation was interrupted.
     if earlier.pin == pin && open_engine(&storage).is_ok() {
         return Ok(true);
     }

@@ -97,14 +97,15 @@ pub fn agent() -> Agent<LocalNodes> {
     Agent::new(LocalNodes, release)
 }
 
-/// This process's environment without Quorate's options, which may hold the join list or the
-/// archive of another cluster.
+/// This process's environment without the `QUORATE_*` options, except those for logging. The
+/// options are removed because they may name the join list or the archive of another cluster.
 pub fn environment_for_new_nodes() -> Vec<(OsString, OsString)> {
     let is_option = |name: &str| name.starts_with("QUORATE_") && !name.starts_with("QUORATE_LOG");
     std::env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_option)).collect()
 }
 
-/// Writes a line of progress. A closed terminal or pipe must not end an operation halfway.
+/// Writes a progress line to standard error. Write errors are ignored, so that a closed terminal or
+/// pipe does not end an operation halfway.
 pub fn progress(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -144,7 +145,7 @@ fn print(report: &Report, json: bool, code: Option<Code>) {
         .for_each(|line| println!("{line}"));
 }
 
-/// Answers the request on standard input.
+/// Reads one rollout agent request from standard input, and prints the response.
 #[expect(clippy::print_stdout, reason = "the response is this command's output")]
 pub async fn serve_request() -> Result<(), Exit> {
     let request = serde_json::from_reader(std::io::stdin().take(MAXIMUM_REQUEST_BYTES))

@@ -45,8 +45,8 @@ pub async fn run(options: SafeToStopOptions) -> Result<(), Exit> {
     }
 }
 
-/// Whether stopping `own` would lose a quorum that waiting could save. Waiting does not help if the
-/// quorum is already lost, or if all voters are up.
+/// Whether stopping node `own` now would cost the journal its quorum, and waiting could avoid that.
+/// Waiting does not help if the quorum is already lost, or if all voters are up.
 fn is_needed(own: u64, voters: &[u64], reachable: &[u64]) -> bool {
     let up = voters.iter().filter(|voter| reachable.contains(voter)).count();
     voters.contains(&own) && up == voters.len() / 2 + 1 && up < voters.len()
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voter_is_needed_only_when_others_are_down_and_quorum_is_minimal() {
+    fn safe_to_stop_refuses_only_when_others_are_down_and_quorum_is_minimal() {
         assert!(is_needed(1, &[1, 2, 3], &[1, 2, 4]));
         assert!(is_needed(1, &[1, 2, 3, 4, 5, 6], &[1, 2, 3, 4]));
         assert!(!is_needed(1, &[1, 2, 3], &[1, 2, 3]));

@@ -23,8 +23,8 @@ pub enum Part {
     Journals,
 }
 
-/// Prints the status; fails with [`Code::NotReady`] unless the node is ready, or with
-/// [`Code::Corrupt`].
+/// Prints the status. Fails with [`Code::NotReady`] if the node is not ready, or with
+/// [`Code::Corrupt`] if it reports corruption.
 pub async fn run(
     node: &LocalNode,
     http_addr: Option<&str>,
@@ -57,8 +57,8 @@ pub async fn run(
     }
 }
 
-/// The address is looked up each time: the node may start, or restart on another port, during
-/// `--wait`.
+/// Finds the node's HTTP address and fetches its status. The address is looked up on every call,
+/// because the node may start, or restart on another port, during `--wait`.
 async fn find_and_fetch(
     node: &LocalNode,
     http_addr: Option<&str>,

@@ -8,7 +8,8 @@ use exit::{Code, Exit};
 
 use crate::api::control::{ControlRequest, MAXIMUM_LINE_BYTES, socket_path};
 
-/// Returns when the new query processors are serving.
+/// Asks the node to replace its query processors with ones that run `program`. Returns when the new
+/// query processors are serving.
 #[expect(clippy::print_stdout, reason = "the answer is this command's output")]
 pub fn run(data_directory: &Path, program: &Path) -> Result<(), Exit> {
     let program = std::fs::canonicalize(program)

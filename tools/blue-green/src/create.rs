@@ -67,7 +67,7 @@ pub struct CreateOptions {
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     blue: String,
-    /// SQL, HTTP and node address.
+    /// The SQL, HTTP and node-to-node addresses of each green node.
     addresses: Vec<[SocketAddr; 3]>,
 }
 
@@ -125,9 +125,9 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
         }
-        // Wait for each node to become ready, because the others can join only after the first has
-        // copied blue's rows. Skip the wait if others joined in an earlier run: no node is then
-        // ready until a quorum has started.
+        // Wait for each node to become ready, because the other nodes can join only after the first
+        // has copied blue's rows. Skip the wait if other nodes already joined during an earlier
+        // `create`: in that case no node becomes ready until a quorum of them has started.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -236,7 +236,8 @@ fn green_nodes(
 ) -> Result<Vec<GreenNode>, Exit> {
     let sources = blue.nodes.iter().filter(|node| node.sql_addr.is_some());
     let sources: Vec<&str> = sources.map(|node| node.node_addr.as_str()).collect();
-    // `pg_hba.conf` is not replicated, and without it green would admit clients that blue rejects.
+    // Give green the same `pg_hba.conf` as blue. The file is not replicated, and without it green
+    // would admit clients that blue rejects.
     let rules = running
         .hba_file
         .clone()
@@ -362,7 +363,8 @@ impl GreenNode {
     }
 }
 
-/// Waits between attempts, until the timeout or until a node that this command started exits.
+/// Pauses between polls of green's state. Fails when the timeout expires, or when a node that this
+/// command started has exited.
 struct Waiter {
     begun: Instant,
     timeout: Duration,
@@ -380,7 +382,8 @@ impl Waiter {
                 format!("{reason}; green keeps running, so repeat the command to keep waiting");
             return Err(Exit::new(Code::NotReady, message));
         }
-        // Rate-limited, because a reason that includes the lag changes with every attempt.
+        // Limit how often the reason is printed, because a reason that includes the replication lag
+        // changes with every poll.
         if self.shown.as_ref().is_none_or(|(last, at)| *last != reason && at.elapsed() > POLL * 10)
         {
             progress(&format!("waiting: {reason}"));

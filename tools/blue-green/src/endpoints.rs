@@ -18,8 +18,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// nodes run release 0.2.0, which neither sends nor keeps routing reports.
 const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
-/// The epoch in which `primary` is the primary. Fails until all of its reachable SQL nodes report
-/// that role.
+/// The epoch in which the cluster `primary` is the primary. Fails unless all of its reachable SQL
+/// nodes report that it is the primary.
 async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     let asked = primary.nodes.iter().map(|node| fetch::<Topology>(&node.http_addr, topology::PATH));
     let mut epoch = None;
@@ -34,8 +34,8 @@ async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     epoch.ok_or_else(|| "none of its nodes confirms that".to_owned())
 }
 
-/// Finds an endpoint that no node has seen routing to the new primary. Nodes may hold reports of
-/// different ages.
+/// Finds an endpoint that no node has seen routing to the new primary. One up-to-date report of an
+/// endpoint suffices, because other nodes may hold older ones.
 fn lagging(reports: Vec<EndpointReport>, primary: &str, epoch: u64) -> Option<String> {
     let mut follows: BTreeMap<String, bool> = BTreeMap::new();
     for report in reports {

@@ -16,7 +16,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// The colors of the primary, and of the standby that takes over.
+    /// The colors of the current primary and of the standby that takes over, in that order.
     pub fn colors(self) -> (&'static str, &'static str) {
         match self {
             Direction::Switch => ("blue", "green"),
@@ -31,7 +31,7 @@ pub struct Limits {
     pub transaction_age: Duration,
 }
 
-/// One of the two clusters.
+/// The observed state of one cluster, blue or green.
 #[derive(Clone, Debug)]
 pub struct Side {
     pub cluster: topology::Cluster,
@@ -49,7 +49,8 @@ impl Side {
         })
     }
 
-    /// The active cluster version, and the latest one that all of its binaries support.
+    /// The cluster's active version, and the latest cluster version that the binaries of all its
+    /// nodes support.
     pub fn versions(&self) -> Option<(u32, u32)> {
         let versions =
             || self.nodes.iter().flatten().filter_map(|one| one.cluster_version.as_ref());
@@ -57,9 +58,10 @@ impl Side {
     }
 }
 
-/// Every guardrail that forbids making `standby` the primary.
+/// Lists the guardrails (safety checks) that forbid making `standby` the primary.
 ///
-/// A rollback does not require a healthy primary: an unhealthy green is the usual reason for one.
+/// A rollback does not require a healthy primary, because an unhealthy green cluster is the usual
+/// reason to roll back.
 pub fn violations(
     direction: Direction,
     primary: &Side,

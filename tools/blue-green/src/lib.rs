@@ -1,8 +1,8 @@
-//! `quorate blue-green`: a standby on another binary, and switchovers to it and back behind
-//! guardrails.
+//! `quorate blue-green`: upgrades a cluster (blue) by creating a standby (green) that runs another
+//! binary. It switches over to green, or back to blue, only if the guardrails (safety checks) pass.
 //!
-//! A deployment has no state of its own. Blue and green are named by data directories, and their
-//! roles are read from the topology, so every command can be repeated.
+//! The command keeps no state of its own. Blue and green are identified by their data directories,
+//! and their roles are read from the topology, so every command can be repeated.
 
 mod create;
 mod endpoints;
@@ -109,7 +109,8 @@ fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
 }
 
 impl Guardrails {
-    /// A rollback does not compare options, because it returns clients to the options that they had
+    /// Lists the guardrails (safety checks) that the switch would violate. A rollback does not
+    /// compare the clusters' options, because it returns clients to the options that they had
     /// before.
     async fn violations(
         &self,
@@ -131,7 +132,7 @@ struct Report {
     operation: &'static str,
     outcome: Outcome,
     message: String,
-    /// The color of the primary.
+    /// Which cluster is the primary: `blue` or `green`.
     active: Option<&'static str>,
     blue: Option<ClusterReport>,
     green: Option<ClusterReport>,

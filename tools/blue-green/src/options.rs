@@ -22,8 +22,8 @@ struct Location {
     version: String,
 }
 
-/// Fails if the node is unreachable. Returns `None` if it does not report its options and its
-/// process is not visible from here.
+/// Reads one node's start options. Fails if the node is unreachable. Returns `None` if the node
+/// does not report its options and its process is not visible from this host.
 async fn of_node(
     cluster: &Cluster,
     node: &Node,
@@ -35,7 +35,8 @@ async fn of_node(
     {
         return Ok(Some(options));
     }
-    // Release 0.2.0 does not report its options.
+    // Release 0.2.0 does not report its options, so find the node's process and read the options
+    // from there.
     let Location { pid, data_dir, version } =
         survey::fetch(address, STATUS_PATH).await.map_err(|exit| exit.message)?;
     let data_dir = PathBuf::from(format!("/proc/{pid}/cwd")).join(data_dir);
@@ -63,7 +64,7 @@ pub async fn of_cluster(cluster: &Cluster, read: ReadOptions) -> Result<Vec<Opti
 
 /// The option differences between blue and green that block a switch.
 pub async fn violations(survey: &Survey, allowed: &[String], read: ReadOptions) -> Vec<String> {
-    // The health guardrail already reports an unreachable node.
+    // Skip the comparison if a node is unreachable, because the health check already reports that.
     if survey.blue.nodes.iter().chain(&survey.green.nodes).any(Result::is_err) {
         return Vec::new();
     }

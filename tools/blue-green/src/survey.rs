@@ -51,7 +51,8 @@ pub async fn fetch<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, 
     fetch_if_served(address, path).await?.ok_or_else(missing)
 }
 
-/// `None` if the node's release does not have the route.
+/// Fetches a JSON document from a node. Returns `None` if the node's release does not have the
+/// route.
 pub async fn fetch_if_served<T: DeserializeOwned>(
     address: &str,
     path: &str,
@@ -91,8 +92,8 @@ fn is_writer(cluster: &Cluster) -> bool {
 }
 
 /// Finds the cluster that a data directory belongs to. If the directory was not named explicitly
-/// and does not exist on this host, returns the cluster that replicates with the one that served
-/// `topology`.
+/// and does not exist on this host, returns the replication partner of the cluster whose node
+/// served `topology`.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,
@@ -152,7 +153,7 @@ impl Survey {
         Ok(Survey { blue, green })
     }
 
-    /// The direction that is possible now; `None` if neither cluster is the primary.
+    /// The direction in which a switch is possible now. `None` if neither cluster is the primary.
     pub fn next(&self) -> Option<Direction> {
         let mut sides =
             [(&self.blue, Direction::Switch), (&self.green, Direction::Rollback)].into_iter();

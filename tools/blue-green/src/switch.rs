@@ -93,7 +93,8 @@ pub async fn run(
     })
 }
 
-/// If the report says that the switch has happened, waits until the endpoints follow it.
+/// If `report` says that the switch has happened, waits until the `quorate endpoint` processes
+/// route writers to the new primary.
 async fn after_endpoints(
     report: Report,
     survey: &Survey,

@@ -43,8 +43,8 @@ pub const PREFIX: &str = "/console/api/";
 const MAXIMUM_SQL_BYTES: usize = 1 << 20;
 const MAXIMUM_BODY_BYTES: usize = 4 << 10;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
-/// While a response is pending, a space is sent at this interval, so that idle timeouts do not
-/// close the connection.
+/// While a response is pending, a space character is sent at this interval, so that idle timeouts
+/// do not close the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ApiState {
@@ -92,7 +92,8 @@ impl ApiState {
         Ok(Target { node: node.ok_or_else(|| ApiError::Unavailable(reason.to_owned()))?, database })
     }
 
-    /// Ends a session whose credentials the server no longer accepts.
+    /// Returns `result` unchanged. If it says that the server no longer accepts the user's
+    /// credentials, also ends the user's console session.
     fn check<T>(&self, user: &SignedIn, result: Result<T, ApiError>) -> Result<T, ApiError> {
         if let Err(ApiError::Login(_)) = &result {
             self.sessions.remove(user.token);
@@ -101,7 +102,8 @@ impl ApiState {
     }
 }
 
-/// Strings in PostgreSQL's protocol are NUL-terminated.
+/// Rejects text that contains a NUL character, because strings in PostgreSQL's protocol are
+/// NUL-terminated.
 fn refuse_nul(text: &str) -> Result<(), ApiError> {
     if text.contains('\0') {
         let message = "text must not contain NUL characters".to_owned();
@@ -173,7 +175,7 @@ async fn sign_out(State(state): Shared, user: SignedIn) -> Json<()> {
 
 #[derive(Deserialize)]
 struct ClusterQuery {
-    /// The time range of history to return.
+    /// How many seconds of metrics history to return.
     seconds: Option<u64>,
 }
 
@@ -271,7 +273,8 @@ async fn execute(
     refuse_nul(&sql)?;
     let target = state.target(node, database)?;
     let (mut sender, receiver) = oneshot::channel();
-    // The task outlives a browser that disconnects, and then cancels the statement.
+    // Run the statement in its own task. If the browser disconnects, the task keeps running and
+    // cancels the statement.
     tokio::spawn(async move {
         let outcome = user.session.execute(&target, &sql, mode, sender.closed()).await;
         let _ = sender.send(state.check(&user, outcome));
@@ -303,7 +306,8 @@ async fn demo(
     Ok(slow_response(receiver))
 }
 
-/// Answers 200 at once. The body follows when it is ready: `{"ok": ...}` or `{"error": ...}`.
+/// Sends status 200 immediately. The body follows when it is ready: `{"ok": ...}` or `{"error":
+/// ...}`.
 fn slow_response<T>(receiver: oneshot::Receiver<Result<T, ApiError>>) -> Response
 where
     T: Serialize + Send + 'static,

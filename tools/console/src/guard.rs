@@ -93,7 +93,8 @@ pub async fn check(
     response
 }
 
-/// Any IP address is accepted, because DNS rebinding needs a host name.
+/// Checks that the `Host` header names this server, to prevent DNS rebinding. Any IP address is
+/// accepted, because that attack needs a host name.
 fn check_host(
     headers: &HeaderMap,
     is_own_name: impl Fn(&str) -> bool,
@@ -108,7 +109,8 @@ fn check_host(
     if is_known { Ok(authority) } else { Err(Refusal::UnknownHost) }
 }
 
-/// As in certificates, `*` stands for one label.
+/// Whether the host name matches `pattern`. As in TLS certificates, a leading `*` matches exactly
+/// one DNS label.
 fn matches_name(pattern: &str, name: &str) -> bool {
     match (pattern.strip_prefix("*."), name.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest),
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_and_own_names_are_accepted_as_host() {
+    fn console_accepts_only_ip_addresses_and_own_names_as_host_header() {
         let is_own =
             |name: &str| ["db.test", "*.pods.test"].iter().any(|own| matches_name(own, name));
         let passes = |host| check_host(&headers("host", host), is_own).is_ok();

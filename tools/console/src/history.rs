@@ -19,11 +19,12 @@ pub use self::recorder::Recorder;
 use self::resources::Resources;
 pub use self::resources::Usage;
 
-/// The length of a slot.
+/// The sampling interval. Time is divided into slots of this length, and each node records one
+/// sample per slot.
 pub const INTERVAL: Duration = Duration::from_secs(2);
-/// Slots that are kept: one hour.
+/// The number of samples that are kept per node, which covers one hour.
 const SLOTS: usize = 1_800;
-/// Nodes whose samples a collector keeps.
+/// The maximum number of nodes whose samples the console keeps.
 const MAXIMUM_NODES: usize = 128;
 const MAXIMUM_BYTES: usize = 32 << 20;
 
@@ -35,7 +36,8 @@ const LATENCY_BOUNDS: [f64; 15] = [
     10.0,
 ];
 
-/// Positions in [`Sample::counts`]. Samples travel between nodes, so positions never change.
+/// Indexes into [`Sample::counts`]. Never change an existing index, because nodes send samples to
+/// each other.
 #[derive(Clone, Copy)]
 enum Counter {
     Reads,
@@ -47,7 +49,8 @@ enum Counter {
     HotKeyWaits,
     HotKeyWaitSeconds,
     CommitSeconds,
-    /// The first bucket of `LATENCY_BOUNDS`. The other buckets take the following positions.
+    /// The count of the first latency histogram bucket (see `LATENCY_BOUNDS`). The counts of the
+    /// other buckets follow it in the array.
     FirstLatencyBucket,
 }
 
@@ -56,10 +59,11 @@ const COUNTERS: usize = Counter::FirstLatencyBucket as usize + LATENCY_BOUNDS.le
 /// The increase of one node's counters in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// The end of the slot, in intervals since the Unix epoch.
+    /// The time at which the sample's interval ended, as a number of sampling intervals since the
+    /// Unix epoch.
     slot: u64,
     counts: [f32; COUNTERS],
-    /// `None` in samples from nodes of earlier releases.
+    /// The node's resource use. `None` in samples from nodes of earlier releases.
     #[serde(default)]
     resources: Option<Resources>,
 }
@@ -78,7 +82,8 @@ impl Ring {
         self.0.back().map(|sample| sample.slot)
     }
 
-    /// Ignores a sample that is not newer than the last.
+    /// Appends a sample, and drops the oldest if the ring is full. A sample that is not newer than
+    /// the last one is ignored.
     fn push(&mut self, sample: Sample) {
         if self.newest_slot().is_some_and(|newest| sample.slot <= newest) {
             return;

@@ -18,32 +18,35 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// Roles need their password, and browsers need TLS or loopback.
+    /// A role must sign in with its password, and the browser must use TLS or connect from a
+    /// loopback address.
     Secure,
     /// `--insecure`: a role's name is enough.
     Insecure,
 }
 
-/// The server side of HTTPS.
+/// The TLS configuration with which the console serves HTTPS.
 pub struct Tls {
     pub config: Arc<rustls::ServerConfig>,
     /// The names in the certificate.
     pub names: Vec<String>,
 }
 
-/// Implemented by a node and by `quorate demo`.
+/// What the console needs from the process that serves it. Implemented by a node and by `quorate
+/// demo`.
 pub trait Host: Send + Sync {
     fn security(&self) -> Security;
 
-    /// Called for each TLS connection and for each request to a host name, so it must be cheap.
+    /// The current TLS configuration, if any. This must be cheap, because it is called for each TLS
+    /// connection and for each request to a host name.
     fn tls(&self) -> Option<Arc<Tls>>;
 
     /// The host names that the process was configured with.
     fn host_names(&self) -> &[String];
 
     /// Fetches the report of every node that answers within about a second, paired with its node
-    /// id. The serving node's report comes first. `known` maps each node to the newest slot that
-    /// the caller has, and a report contains only later samples.
+    /// id. The serving node's report comes first. `known` maps each node to the time slot of the
+    /// newest metrics sample that the caller has, and a report contains only later samples.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
     /// A connection to a node's gateway, ready for the startup message. Access rules must see
@@ -69,8 +72,8 @@ pub struct Report {
 }
 
 /// Which further failures the cluster would survive with all data readable and writable, given the
-/// nodes that are already down. `nothing` is true if the cluster is available now, with no further
-/// failure.
+/// nodes that are already down. The field `nothing` is true if the cluster is available as long as
+/// nothing more fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survives {
     pub nothing: bool,
@@ -80,10 +83,10 @@ pub struct Survives {
 
 /// The fault injection of `quorate demo`.
 pub trait Demo: Send + Sync {
-    /// Must not wait for a running action.
+    /// The demo's current state. An implementation must not wait for a running action to finish.
     fn state(&self) -> DemoState;
 
-    /// Returns a message for the user, on success and on failure.
+    /// Performs the action. Both the `Ok` and the `Err` value are a message for the user.
     fn act(&self, action: DemoAction) -> BoxFuture<'_, Result<String, String>>;
 }
 

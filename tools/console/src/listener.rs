@@ -24,7 +24,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Client {
     pub address: SocketAddr,
-    /// Set by the handshake, which ends before the first request is read.
+    /// Whether the connection uses TLS. Set by the TLS handshake, which ends before the first
+    /// request is read.
     is_encrypted: Arc<AtomicBool>,
 }
 
@@ -59,7 +60,8 @@ impl<L: Listener<Addr = SocketAddr>> Listener for DualListener<L> {
     type Io = DualStream;
     type Addr = Client;
 
-    /// Does not read from the socket, so that an idle client cannot block the accept loop.
+    /// Accepts a connection without reading from it, so that an idle client cannot block the accept
+    /// loop.
     async fn accept(&mut self) -> (DualStream, Client) {
         let (stream, address) = self.listener.accept().await;
         let client = Client::new(address);

@@ -1,8 +1,9 @@
 //! One signed-in browser tab and its two SQL connections.
 //!
-//! The *editor* connection holds the user's transaction and settings. The *monitor* connection
-//! fills the pages, so they work while a statement runs. Both are opened when first needed, with
-//! the password given at sign-in, so the server checks the role again each time.
+//! The *editor* connection holds the user's transaction and settings. The *monitor* connection runs
+//! the queries behind the console's other pages, so that those pages work while the user's
+//! statement runs. Each connection is opened when first needed, with the password given at sign-in,
+//! so the server authenticates the role again each time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,12 +19,14 @@ use crate::host::Host;
 use crate::sql::{Connection, Login, Outcome, ServerMessage, Table, views};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time limit for a query on the monitor connection. It is longer than a connection attempt and
-/// that connection's `statement_timeout`.
+/// The time limit for one of the console's own queries. It is longer than a connection attempt plus
+/// the `statement_timeout` that these queries run with.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
-/// An unused monitor connection is closed, so that it does not block DROP DATABASE.
+/// How long the connection for the console's own queries may stay unused. It is then closed, so
+/// that it does not block DROP DATABASE.
 const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A cancel request that arrives between two statements has no effect, so it is repeated.
+/// The interval at which a cancel request is repeated. Repeating is necessary because a request
+/// that arrives between two statements has no effect.
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many cancel requests without effect, the connection is dropped.
 const CANCEL_ATTEMPTS: u32 = 10;
@@ -46,7 +49,7 @@ pub enum Mode {
 
 pub struct Credentials {
     pub user: String,
-    /// `None` with `--insecure`.
+    /// The role's password. `None` if the node runs with `--insecure`.
     pub password: Option<String>,
     pub browser: SocketAddr,
 }
@@ -60,8 +63,8 @@ struct Open {
 pub struct Session {
     host: Arc<dyn Host>,
     credentials: Credentials,
-    /// Whether the role was a superuser at sign-in. The value is cached because it only unlocks the
-    /// demo's controls, which must work while no node serves SQL.
+    /// Whether the role was a superuser at sign-in. It is not checked again, because it only
+    /// unlocks the demo's controls, and those must work while no node serves SQL.
     is_superuser: bool,
     monitor: Mutex<Option<Open>>,
     editor: Mutex<Option<Open>>,
@@ -138,8 +141,8 @@ impl Session {
         }
     }
 
-    /// Runs the user's text, and never repeats it. It is cancelled by [`Session::cancel`], or when
-    /// `abandoned` resolves.
+    /// Runs the SQL that the user entered, and never retries it. It is cancelled by
+    /// [`Session::cancel`], or when `abandoned` resolves.
     pub async fn execute(
         &self,
         target: &Target,
@@ -173,9 +176,9 @@ impl Session {
         Ok(outcome)
     }
 
-    /// Takes the editor's connection. If it is closed or has another target, opens a new one and
-    /// returns a notice for the user. Fails instead if a transaction was open, so that a statement
-    /// meant for that transaction never runs outside it.
+    /// Takes the SQL editor's connection out of `slot`. If the connection is closed or does not
+    /// match `target`, opens a new one and returns a notice for the user. Fails instead if a
+    /// transaction was open, so that a statement meant for that transaction never runs outside it.
     async fn take_editor(
         &self,
         slot: &mut Option<Open>,

@@ -1,4 +1,4 @@
-//! The sessions by token, their expiry, and the pacing of sign-in attempts.
+//! The console's sign-in sessions: lookup by token, expiry, and rate limiting of sign-in attempts.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -17,8 +17,8 @@ const MAXIMUM_SESSIONS: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// Limits concurrent sign-ins, because the node derives a SCRAM key for each, which an SQL client
-/// would do itself.
+/// The limit on concurrent sign-ins. They are expensive, because the console derives the SCRAM key
+/// on the node, whereas an SQL client derives it on its own machine.
 const CONCURRENT_LOGINS: usize = 2;
 const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a failure, the next attempt from the same address waits this long.
@@ -42,14 +42,14 @@ impl Drop for Entry {
     }
 }
 
-/// A token is 122 random bits. The map's hash is keyed, so the time of a lookup says nothing about
-/// other tokens.
+/// The signed-in sessions, by token. A token has 122 random bits. The map's hash function is
+/// randomly keyed, so the duration of a lookup reveals nothing about other tokens.
 #[derive(Default)]
 pub struct Sessions(Mutex<HashMap<Uuid, Entry>>);
 
 impl Sessions {
-    /// Returns the token. When full, the role with the most sessions loses its least recently used
-    /// one.
+    /// Adds a session and returns its token. If the session limit is reached, first evicts the
+    /// least recently used session of the role that has the most sessions.
     pub fn insert(&self, session: Session, now: Instant) -> Uuid {
         let mut entries = self.0.lock();
         if entries.len() == MAXIMUM_SESSIONS {
@@ -65,8 +65,8 @@ impl Sessions {
         token
     }
 
-    /// A session only serves the address that signed in, because access rules were checked for that
-    /// address.
+    /// Looks up the session of `token`. A session is valid only for the address that signed in,
+    /// because the access rules were checked for that address.
     pub fn get(&self, token: Uuid, address: IpAddr, now: Instant) -> Option<Arc<Session>> {
         let mut entries = self.0.lock();
         let entry = entries.get_mut(&token)?;
@@ -111,8 +111,8 @@ impl LoginQueue {
         let permits = async { (own.acquire_owned().await, self.running.acquire().await) };
         let permits = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, permits).await;
         let (own_permit, running_permit) = permits.map_err(|_| ApiError::TooManyLogins)?;
-        // A separate task holds the permit during the delay, so that a client cannot skip it by
-        // disconnecting.
+        // After a failed login, keep the client's permit for `FAILURE_DELAY`. A separate task does
+        // this, so that the client cannot skip the delay by disconnecting.
         let (succeeded, success) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             if success.await.is_err() {
@@ -122,7 +122,8 @@ impl LoginQueue {
         });
         login.await?;
         drop(running_permit);
-        // The send fails only during the runtime's shutdown.
+        // Report the successful login, so that the task above skips the failure delay. The send
+        // fails only while the runtime shuts down.
         let _ = succeeded.send(());
         Ok(())
     }
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_expires_when_idle_and_when_old() {
+    fn console_session_expires_when_idle_and_when_old() {
         let (sessions, start) = (Sessions::default(), Instant::now());
         let (idle, busy) =
             (sessions.insert(session("a"), start), sessions.insert(session("a"), start));
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_useless_from_another_address() {
+    fn console_token_is_rejected_from_another_address() {
         let (sessions, now) = (Sessions::default(), Instant::now());
         let token = sessions.insert(session("a"), now);
         assert!(sessions.get(token, Ipv4Addr::new(127, 0, 0, 2).into(), now).is_none());
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_with_many_sessions_evicts_only_its_own() {
+    fn role_with_many_console_sessions_evicts_only_its_own() {
         let (sessions, start) = (Sessions::default(), Instant::now());
         let admin = sessions.insert(session("admin"), start);
         let at = |second| start + Duration::from_secs(second);

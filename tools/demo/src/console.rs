@@ -31,12 +31,12 @@ struct Endpoint {
 }
 
 struct DemoHost {
-    /// Weak, because the demo needs sole ownership to stop the nodes.
+    /// A weak reference, because the demo must be the only owner of the nodes to stop them.
     nodes: Weak<Mutex<Nodes>>,
     endpoints: BTreeMap<u32, Endpoint>,
     connector: TlsConnector,
     workload: Workload,
-    /// A cached copy, returned while a command has locked `nodes`.
+    /// A cached copy of the demo's state, which is returned while a command has `nodes` locked.
     state: parking_lot::Mutex<DemoState>,
     /// The nodes that were not ready in their last report.
     not_ready: parking_lot::Mutex<Vec<u32>>,
@@ -68,7 +68,8 @@ pub async fn start(nodes: &Arc<Mutex<Nodes>>, login: &shell::ShellOptions) -> Re
     Ok(())
 }
 
-/// Direct TLS to the nodes, verified by the demo's CA.
+/// Builds a connector that opens direct TLS connections to the nodes, and verifies them with the
+/// demo's CA.
 fn connector(ca_file: &Path) -> Result<TlsConnector, Box<dyn std::error::Error + Send + Sync>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca_file)?)?;

@@ -1,8 +1,8 @@
 //! `quorate demo`: a multi-region cluster on one machine, with fault injection.
 //!
 //! Nodes are child processes with TLS and their own data. Every link between two nodes passes
-//! through a relay in this process, which `\demo` commands delay or cut. Nodes stop with the demo,
-//! and a temporary directory is removed unless it is killed.
+//! through a relay in this process, which `\demo` commands delay or cut. The nodes stop when the
+//! demo does. A temporary data directory is then removed, unless the demo was killed.
 
 mod console;
 mod nodes;
@@ -95,7 +95,8 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if !self.is_kept {
-            // Best effort: the directory is among the system's temporary files.
+            // Ignore errors: the directory is among the system's temporary files, so leaving it
+            // behind is harmless.
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
@@ -140,7 +141,7 @@ async fn run_session(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result
     let begun = Instant::now();
     let target = {
         let mut nodes = nodes.lock().await;
-        // A standby needs a primary that is ready.
+        // Start the primary's nodes first, because a standby needs a primary that is ready.
         for is_standby in [false, true] {
             let wanted = nodes.all.iter().filter(|node| node.is_standby == is_standby);
             for number in wanted.map(|node| node.number).collect::<Vec<_>>() {

@@ -55,7 +55,8 @@ pub struct Nodes {
     pub folder: PathBuf,
     /// The node that the shell uses, or should move to.
     pub shell_node: u32,
-    /// Whether the shell's node was killed, or another has become the primary.
+    /// Whether the shell must reconnect to another node, because its node was killed or another
+    /// cluster has become the primary.
     pub shell_must_move: bool,
     links: HashMap<(u32, u32), Link>,
     region_delay: Duration,
@@ -207,7 +208,7 @@ impl Nodes {
         if !node.reach_overrides.is_empty() {
             command.args(["--reach", &node.reach_overrides.join(",")]);
         }
-        // A separate process group, so that Ctrl-C reaches only the demo.
+        // Start the node in its own process group, so that Ctrl-C reaches only the demo.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::null());
         let errors = file.try_clone().map_err(|error| from_io(&log, "open", &error))?;
         command.stdout(file).stderr(errors);
@@ -370,7 +371,7 @@ impl Nodes {
             let process = node.child.as_ref().and_then(Child::id);
             let process = process.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
             if let Some(process) = process {
-                // Fails only if the process has already exited.
+                // Ignore the error, which occurs only if the process has already exited.
                 let _ = rustix::process::kill_process(process, rustix::process::Signal::TERM);
             }
         }

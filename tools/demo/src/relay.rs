@@ -32,7 +32,8 @@ pub async fn open(to: SocketAddr, link: Link) -> std::io::Result<SocketAddr> {
     runtime::spawn(async move {
         loop {
             let Ok((client, _)) = listener.accept().await else {
-                // Out of file descriptors; retry after other connections have closed.
+                // Assume that file descriptors have run out, and retry after other connections have
+                // had time to close.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
@@ -53,7 +54,7 @@ async fn relay_connection(
     }
     let Ok(server) = TcpStream::connect(to).await else { return };
     for stream in [&client, &server] {
-        // A failure only adds latency.
+        // Ignore errors, because a failure to set `TCP_NODELAY` only adds latency.
         let _ = stream.set_nodelay(true);
     }
     let (client_read, client_write) = client.into_split();

@@ -11,7 +11,7 @@ use topology::ClusterRole;
 
 use crate::nodes::Nodes;
 
-/// How long the shell waits for a ready node before it takes any running one.
+/// How long the shell waits for a ready node before it connects to any running node.
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
@@ -47,7 +47,8 @@ pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
     }
 }
 
-/// The running nodes with their HTTP addresses, the preferred one first.
+/// The running nodes that the shell could move to, with their HTTP addresses, the preferred one
+/// first. `None` if the shell need not move.
 fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     let preferred = nodes.shell_node;
     if !nodes.shell_must_move && nodes.is_running(preferred) {

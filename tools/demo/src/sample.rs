@@ -22,7 +22,7 @@ CREATE INDEX IF NOT EXISTS accounts_region_idx ON accounts (region);
 INSERT INTO accounts SELECT n, 'owner ' || n, (ARRAY['eu-west', 'us-east', 'ap-south'])[n % 3 + 1], 100
   FROM generate_series(1, 999) AS n ON CONFLICT DO NOTHING;";
 
-/// Retries each statement, and reports an error only after [`RETRY_LIMIT`].
+/// Loads the sample data. Retries each statement, and reports an error only after [`RETRY_LIMIT`].
 pub async fn load(login: &shell::ShellOptions) -> Result<(), Exit> {
     let options = ConnectOptions {
         host: login.host.clone(),
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn retry_reports_only_persistent_errors() {
+    async fn demo_sample_load_reports_only_persistent_errors() {
         let mut answers = vec![Ok(()), Err("no leader".to_owned())];
         let attempt = || std::future::ready(answers.pop().expect("no attempt after a success"));
         assert!(retry(RETRY_LIMIT, attempt).await.is_ok());

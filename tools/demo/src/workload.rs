@@ -11,7 +11,7 @@ const CLIENTS_PER_NODE: usize = 2;
 /// The pause between two transfers of one client.
 const THINK_TIME: Duration = Duration::from_millis(100);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// The number of rows in the sample's `accounts`.
+/// The number of rows in the `accounts` table of the demo's sample data.
 const ACCOUNTS: u32 = 999;
 /// One in this many transfers pays into account 1, which causes conflicts.
 const HOT_ACCOUNT_ODDS: u32 = 5;
@@ -68,7 +68,8 @@ impl Workload {
     }
 }
 
-/// Errors are expected while nodes fail, and on standbys, which refuse writes.
+/// Runs transfers in a loop and ignores errors. Errors are expected while nodes fail, and on
+/// standbys, which refuse writes.
 async fn run_client(node: ConnectOptions) {
     loop {
         if let Ok(session) = connection::open(&node, 0, drop).await {
@@ -83,7 +84,8 @@ async fn run_client(node: ConnectOptions) {
     }
 }
 
-/// A read, and a write that keeps the sum of all balances.
+/// The statements of one transfer: a read, and a write that leaves the sum of all balances
+/// unchanged.
 fn transfer() -> [String; 2] {
     let source = rand::random_range(2..=ACCOUNTS);
     let is_hot = rand::random_ratio(1, HOT_ACCOUNT_ODDS);

@@ -21,7 +21,8 @@ impl Acknowledgement {
         Acknowledgement { id: format!("{}-{random:x}", std::process::id()), routes }
     }
 
-    /// The value of [`topology::ENDPOINT_HEADER`], from the routes that the proxies use.
+    /// The value of [`topology::ENDPOINT_HEADER`]: this endpoint's id, and the epoch and primary
+    /// cluster of the routes that its proxies use now.
     pub(crate) fn header(&self) -> String {
         let routes = self.routes.borrow();
         format!("{} {} {}", self.id, routes.epoch, routes.primary.as_deref().unwrap_or("-"))

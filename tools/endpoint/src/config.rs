@@ -20,12 +20,12 @@ pub struct Config {
     pub max_connections: usize,
 }
 
-/// Narrows the usable nodes that get connections.
+/// Preferences that select which of the usable nodes receive connections.
 #[derive(Clone, Debug, Default)]
 pub struct Preferences {
     /// The preferred region. Other regions are used only when it has no usable node.
     pub region: Option<String>,
-    /// Standbys that are further behind get no new connections.
+    /// A standby whose replication lag exceeds this gets no new connections.
     pub max_lag: Option<Duration>,
 }
 

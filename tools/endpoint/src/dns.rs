@@ -1,7 +1,8 @@
 //! An authoritative DNS server for `writer.ZONE`, `reader.ZONE` and `TAG.tag.ZONE`.
 //!
-//! A service without a node is answered with SERVFAIL, because resolvers would cache an empty
-//! answer. The zone's name server, `ns.ZONE`, has the address at which this endpoint is asked.
+//! If no node is available for a name, the server answers SERVFAIL, because resolvers would cache
+//! an empty answer. The zone's name server, `ns.ZONE`, resolves to the local address at which this
+//! endpoint receives queries.
 
 mod udp;
 
@@ -35,10 +36,12 @@ use crate::error::Error;
 use crate::routes::{Routes, Service};
 
 const TTL_SECONDS: u32 = 5;
-/// The number of addresses that fit a 512-byte datagram. Larger sets are served in rotation.
+/// The maximum number of addresses in one answer, chosen to fit a 512-byte datagram. If a name has
+/// more, successive answers rotate through them.
 const MAXIMUM_RECORDS: usize = 15;
 const NAME_SERVER: &str = "ns";
-/// The usual EDNS size, which avoids fragmentation.
+/// The maximum size of a DNS message over UDP. This is the usual EDNS limit, which avoids IP
+/// fragmentation.
 const DATAGRAM_BYTES: u16 = 1232;
 /// The pause after a receive error, such as lack of memory.
 const RECEIVE_PAUSE: Duration = Duration::from_millis(50);
@@ -56,7 +59,7 @@ pub(crate) fn parse_zone(text: &str) -> Result<Name, Error> {
 /// The IP addresses of each name, relative to the zone and in lower case.
 type Table = BTreeMap<String, Vec<IpAddr>>;
 
-/// Serves until the future is dropped.
+/// Answers DNS queries over UDP and TCP until the future is dropped.
 pub(crate) async fn serve(
     zone: Name,
     (datagrams, listener): (ReplySocket, TcpListener),
@@ -76,7 +79,8 @@ pub(crate) async fn serve(
 }
 
 async fn serve_datagrams(zone: &Zone, socket: ReplySocket) {
-    // A placeholder: `ReplySocket` sets the reply's addresses itself.
+    // A placeholder address. It is never used, because `ReplySocket` sets the reply's addresses
+    // itself.
     let unused = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let mut buffer = [0; DATAGRAM_BYTES as usize];
     loop {
@@ -89,7 +93,8 @@ async fn serve_datagrams(zone: &Zone, socket: ReplySocket) {
             }
         };
         let request = Request::from_bytes(buffer[..length].to_vec(), unused, Protocol::Udp);
-        // Responses are dropped. Otherwise two servers could reply to each other forever.
+        // Ignore any message that is not a query. Otherwise two DNS servers could reply to each
+        // other forever.
         let Some(request) =
             request.ok().filter(|one| one.metadata.message_type == MessageType::Query)
         else {
@@ -196,7 +201,8 @@ impl Zone {
                 let address = (*self.own_address.borrow()).ok_or(ResponseCode::ServFail)?;
                 Ok(self.records(name, query.query_type(), &[address]))
             }
-            // NXDOMAIN would also deny the names below this one (RFC 8020).
+            // Answer with no records if the name exists only as a parent of other names. NXDOMAIN
+            // would also deny the names below it (RFC 8020).
             None if relative.is_empty() || table.keys().any(is_above) => Ok(Vec::new()),
             None => Err(ResponseCode::NXDomain),
         }
@@ -214,8 +220,9 @@ impl Zone {
             |record: &Record| wanted == RecordType::ANY || record.record_type() == wanted;
         let mut records: Vec<Record> = addresses.iter().map(record).filter(is_wanted).collect();
         if !records.is_empty() {
-            // Hash the counter before taking the remainder. All names share it, so a client that
-            // queries several names in turn could otherwise always get the same first record.
+            // Rotate the records by a hash of the query counter, not by the counter itself. All
+            // names share the counter, so a client that queries several names in turn could
+            // otherwise always get the same first record.
             let step = self.rotation.fetch_add(1, Ordering::Relaxed) as u64;
             let first = (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize % records.len();
             records.rotate_left(first);

@@ -22,7 +22,7 @@ use crate::routes::Routes;
 const INTERVAL: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAXIMUM_DOCUMENT_BYTES: usize = 1 << 20;
-/// How many results are applied before the routes are computed again.
+/// The maximum number of poll results that are applied before the routes are computed again.
 const BATCH: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
@@ -176,7 +176,7 @@ impl Poller {
     }
 }
 
-/// The current problem of each address, so that it is logged once.
+/// The current error of each polled address, remembered so that it is logged only once.
 #[derive(Default)]
 struct Problems(HashMap<String, String>);
 
@@ -214,7 +214,8 @@ async fn poll_forever(mut client: NodeClient, results: mpsc::Sender<Polled>) {
     }
 }
 
-/// `None` if no seed answered.
+/// The global database id that all answering seed nodes report. Fails if they disagree, and returns
+/// `None` if none answered.
 fn common_global_id(polled: &[Polled]) -> Result<Option<String>, Error> {
     let mut ids =
         polled.iter().filter_map(|(seed, result)| Some((seed, &result.as_ref().ok()?.global_id)));

@@ -28,10 +28,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The most packets that a client sends before it authenticates: a GSSENCRequest, an SSLRequest and
 /// the startup message.
 const MAXIMUM_PACKETS: usize = 3;
-/// The limit on extra connections that are accepted only to get error 53300 or to forward a cancel
-/// request. Further ones are closed.
+/// The number of connections beyond the connection limit that are still accepted, only to send them
+/// error 53300 or to forward a cancel request. Any further connections are closed.
 const MAXIMUM_OVERFLOW: usize = 128;
-/// As on the nodes: a dead peer is noticed after about a minute.
+/// TCP keepalive settings with which a dead peer is noticed after about a minute, as on the nodes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -170,7 +170,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Sends the first packet to a node. `None` if no node accepted it within the hold time.
+    /// Connects to a node and sends it the client's first packet. Returns `None` if no node
+    /// accepted the packet within `self.hold`.
     async fn open(&self, packet: &Packet) -> Option<Upstream> {
         let mut routes = self.routes.clone();
         let mut expired = std::pin::pin!(sleep(self.hold));
@@ -236,8 +237,8 @@ impl Proxy {
             timeout(CANCEL_TIMEOUT, async move {
                 let mut stream = TcpStream::connect(address).await?;
                 stream.write_all(&packet.bytes).await?;
-                // Waits for the node to close, because clients take the end of the connection as
-                // proof that the request cannot hit their next statement.
+                // Wait until the node closes the connection. Clients take the end of the connection
+                // as proof that the cancel request cannot hit their next statement.
                 stream.read(&mut [0]).await
             })
         });
@@ -249,7 +250,8 @@ impl Proxy {
         self.refuse(client, packet, Refusal::TooManyClients).await
     }
 
-    /// The endpoint has no certificate, so it declines encryption in order to send its error.
+    /// Sends the client an error and ends the connection. The endpoint has no certificate, so it
+    /// first declines any request for encryption.
     async fn refuse(
         &self,
         mut client: TcpStream,
@@ -280,8 +282,8 @@ async fn read_packet(client: &mut TcpStream) -> io::Result<Packet> {
     timeout(PACKET_TIMEOUT, packets::read(client)).await?
 }
 
-/// Connects and sends the packet. If the packet is complete, waits until the node's answer can be
-/// read.
+/// Connects to a node and sends the client's first packet. Then waits until the node's answer can
+/// be read, unless the packet is only the start of a direct TLS handshake.
 async fn connect_and_send(address: &str, packet: &Packet) -> io::Result<TcpStream> {
     let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     configure(&stream);

@@ -34,7 +34,7 @@ const ABANDON_AFTER: Duration = Duration::from_secs(8);
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 const MAXIMUM_ADDRESSES: usize = 1_024;
 
-/// Why a document is ignored.
+/// Why the router ignores the topology document that a node returned.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejected {
     #[error("the node belongs to another global database, {0}")]
@@ -60,9 +60,9 @@ struct Report {
 struct Target {
     is_seed: bool,
     report: Option<Report>,
-    /// The first and the last of the failures since the last answer. Silence is measured between
-    /// them, not up to the present, so that a pause of this process does not count against the
-    /// nodes.
+    /// The times of the first and the last failed poll since the node last answered. The node's
+    /// downtime is measured between these two times, not up to the present, so that a pause of the
+    /// endpoint's own process does not count as downtime.
     failing: Option<(Instant, Instant)>,
 }
 
@@ -135,9 +135,9 @@ impl Router {
         Ok(())
     }
 
-    /// Whether the router should switch to the other database that now answers at `address`. That
-    /// requires that `address` belonged to the primary, that no other node of the primary answers,
-    /// and that the other database was restored from this one.
+    /// Whether the router should switch to the different database that now answers at `address`. It
+    /// should if `address` belonged to the primary, no other node of the primary answers, and the
+    /// answering database was restored from the current one.
     ///
     /// The router never switches to a new, empty database, because successful writes there would
     /// hide that the data is missing. It does switch back to a database that a restore replaced,
@@ -182,7 +182,8 @@ impl Router {
         if target.is_seed || target.failing_for() < Some(FORGET_AFTER) {
             return;
         }
-        // While no node answers, all addresses are kept, because any of them may come back.
+        // Forget the address if no answering node lists it. While no node answers, keep all
+        // addresses, because any of them may come back.
         let mut reports = self.targets.values().filter_map(Target::current_report).peekable();
         if reports.peek().is_some() && !reports.any(|one| one.listed.iter().any(|a| a == address)) {
             self.targets.remove(address);
@@ -255,8 +256,9 @@ impl Router {
         routes
     }
 
-    /// The latest report of each node, preferring addresses that answer. A node is polled at
-    /// several addresses if a seed address differs from its advertised one.
+    /// The latest report of each node. A node is polled at several addresses if a seed address
+    /// differs from its advertised one; in that case, a report from an address that still answers
+    /// is preferred.
     fn nodes(&self) -> impl Iterator<Item = (&Target, &Report)> {
         let rank = |target: &Target, report: &Report| (target.failing.is_none(), report.received);
         let mut nodes: BTreeMap<&NodeKey, (&Target, &Report)> = BTreeMap::new();
@@ -304,8 +306,8 @@ fn writers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
     let writers = select(usable, |report| report.role == ClusterRole::Primary);
     let clusters: BTreeSet<&String> = writers.iter().map(|report| &report.key.cluster).collect();
     let is_switching = usable.iter().any(|report| report.role == ClusterRole::Switching);
-    // Two standbys that were promoted independently can share an epoch. Writes to either may be
-    // lost.
+    // Offer no writer if several clusters claim to be the primary. Two standbys that were promoted
+    // independently can have the same epoch, and writes to either may be lost.
     if is_switching || clusters.len() > 1 { Vec::new() } else { writers }
 }
 
@@ -316,7 +318,7 @@ fn readers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
     if read_only.is_empty() { usable.to_vec() } else { read_only }
 }
 
-/// The port of an address such as `0.0.0.0:5432`, which names no host.
+/// The port of `address` if its host is a wildcard, as in `0.0.0.0:5432`.
 fn wildcard_port(address: &str) -> Option<u16> {
     let address = address.parse::<std::net::SocketAddr>().ok()?;
     address.ip().is_unspecified().then(|| address.port())

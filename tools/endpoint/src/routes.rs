@@ -22,7 +22,7 @@ impl fmt::Display for Service {
     }
 }
 
-/// Node ids are unique only within a cluster.
+/// Identifies a node. It includes the cluster, because node ids are unique only within a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeKey {
     pub(crate) cluster: String,
@@ -40,15 +40,16 @@ pub struct Backend {
 pub struct Routes {
     /// The highest epoch that any node has reported.
     pub epoch: u64,
-    /// The cluster of the writers. `None` during a switch.
+    /// The id of the cluster to which writers are routed. `None` during a switchover.
     pub primary: Option<String>,
     /// The usable nodes of each service. Has an entry, possibly empty, for every tag of a known
     /// node.
     pub(crate) backends: BTreeMap<Service, Vec<Backend>>,
-    /// One reachable node of each cluster. It forwards a cancel request to the node that has the
-    /// session.
+    /// The address of one reachable node of each cluster. That node forwards a cancel request to
+    /// the node that has the session.
     pub(crate) cancel_addresses: Vec<String>,
-    /// Nodes that are silent, fenced or removed.
+    /// The nodes whose open connections must be closed, because they have stopped answering, are
+    /// fenced or were removed.
     pub(crate) abandoned: BTreeSet<NodeKey>,
 }
 
@@ -57,9 +58,9 @@ impl Routes {
         self.backends.get(service).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a connection that was routed in `epoch` may stay open. Nodes that merely get no new
-    /// connections keep theirs, so that a drain or an abandoned switchover interrupts no
-    /// transaction.
+    /// Whether a connection that was routed in `epoch` may stay open. A node that merely stops
+    /// getting new connections keeps its open ones, so that a drain or an abandoned switchover
+    /// interrupts no transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

@@ -15,9 +15,11 @@ use crate::poller::Poller;
 use crate::proxy::{Proxy, Slots};
 use crate::routes::{Routes, Service};
 
-/// After a switch, all clients reconnect at once.
+/// The length of the listeners' accept queue. It is large because all clients reconnect at once
+/// after a switchover or failover.
 const BACKLOG: u32 = 4_096;
-/// A port that is free for TCP may be in use for UDP, so binding port 0 is retried.
+/// How often to try binding the DNS server to port 0. A retry is needed if the chosen port is free
+/// for TCP but in use for UDP.
 const DNS_BIND_TRIES: usize = 16;
 
 /// A running endpoint. Dropping it closes its listeners and connections.
@@ -30,7 +32,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns when a seed has answered. Clients that connect earlier are held.
+    /// Starts the endpoint, and returns once one of the configured seed nodes has answered. Clients
+    /// that connect earlier wait until then.
     pub async fn start(config: Config) -> Result<Endpoint, Error> {
         validate_seeds(&config.seeds)?;
         let zone = dns::parse_zone(&config.dns_zone)?;
@@ -70,7 +73,7 @@ impl Endpoint {
         self.dns_addr
     }
 
-    /// The current routes and their changes.
+    /// A receiver that holds the current routes and is notified when they change.
     pub fn routes(&self) -> watch::Receiver<Arc<Routes>> {
         self.routes.clone()
     }

@@ -1,11 +1,11 @@
-//! Observes and restarts one node, on that node's host.
+//! The rollout agent, which observes and restarts one node on that node's host.
 //!
-//! For this host the runner calls [`Agent::handle`]. For another it runs `quorate rollout-agent`
-//! there, with one JSON [`Request`] on standard input, so no path passes through a remote shell and
-//! the node's command token stays on its host.
+//! For a node on the local host, the rollout calls [`Agent::handle`] directly. For another host it
+//! runs `quorate rollout-agent` there, with one JSON [`Request`] on standard input. That way no
+//! path passes through a remote shell, and the node's command token stays on its host.
 //!
-//! The agent needs nothing from the node's binary but the status document and the drain command,
-//! which the first release has. Its files are in `rollout/` in the data directory.
+//! The agent needs only the status document and the drain command from the node's binary, and every
+//! release has both. The agent's files are in `rollout/` in the data directory.
 
 pub mod binary;
 pub mod process;
@@ -31,9 +31,10 @@ const CRASH_METRICS: [&str; 2] =
     ["quorate_session_panics_total ", "quorate_query_processor_crashes_total "];
 
 const FOLDER: &str = "rollout";
-/// A [`Launch`]. Its environment may hold secrets, so it is removed when the rollout ends.
+/// The file that stores a node's [`Launch`] (its command line and environment). The environment may
+/// hold secrets, so the file is removed when the rollout ends.
 const LAUNCH_FILE: &str = "rollout/launch.json";
-/// The [`Spawned`] process and its [`Binary`].
+/// The file that records the process that the agent has [`Spawned`], and its [`Binary`].
 const PROCESS_FILE: &str = "rollout/process.json";
 const LOG_FILE: &str = "rollout/node.log";
 
@@ -50,19 +51,19 @@ pub trait NodeApi {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// The release of the agent's own binary.
+    /// Asks for the release of the agent's own binary.
     Describe,
-    /// The hash and release of another binary.
+    /// Asks for the hash and the release of the binary at this path.
     Inspect {
         binary: PathBuf,
     },
-    /// Observes a node. `known` is the binary from the last observation, which saves hashing it
-    /// again.
+    /// Asks for the state of the node in `data_dir`. `known` is the node's binary as last observed,
+    /// so that the agent need not hash the file again.
     Observe {
         data_dir: PathBuf,
         known: Option<Binary>,
     },
-    /// Fails if `Restart` could not work.
+    /// Checks whether `Restart` could work for this node, without restarting it.
     CheckRestart {
         data_dir: PathBuf,
         service: Option<Service>,
@@ -100,7 +101,7 @@ pub struct Agent<A> {
 }
 
 impl<A: NodeApi> Agent<A> {
-    /// `release` describes the running binary.
+    /// Creates an agent. `release` describes the binary that the agent itself runs.
     pub fn new(api: A, release: Release) -> Agent<A> {
         Agent { api, release, hashes: Hashes::default() }
     }
@@ -192,8 +193,8 @@ fn spawned(data_dir: &Path) -> Result<Option<(Spawned, Binary)>, String> {
     files::read(&data_dir.join(PROCESS_FILE))
 }
 
-/// How to start the node. Uses the recorded command line if the agent started or stopped the node,
-/// and otherwise reads the command line of the running process.
+/// Returns the command line with which to start the node. This is the recorded command line if the
+/// agent started or stopped the node, and otherwise the command line of the running process.
 fn launch(data_dir: &Path) -> Result<Launch, String> {
     let holder = process::lock_holder(data_dir);
     let own = spawned(data_dir)?.map(|(spawned, _)| spawned.process);

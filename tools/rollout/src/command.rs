@@ -20,11 +20,13 @@ pub struct Output {
     pub summary: String,
 }
 
-/// Fails if the command cannot be started or exceeds a limit.
+/// Runs a command with `input` as its standard input. Fails if the command cannot be started, or
+/// exceeds the limit on its time or output.
 pub async fn run(arguments: &[String], input: &[u8], timeout: Duration) -> Result<Output, String> {
     let (program, arguments) = arguments.split_first().ok_or("the command is empty")?;
     let failed = |error: std::io::Error| format!("could not run {program}: {error}");
-    // Files, not pipes: a restart command may leave a daemon behind that inherits them.
+    // Use temporary files instead of pipes for the standard streams. A restart command may leave
+    // behind a daemon that inherits the streams and would keep a pipe open.
     let file = || tempfile::tempfile().map_err(failed);
     let (mut stdin, mut stdout, stderr) = (file()?, file()?, file()?);
     stdin.write_all(input).and_then(|()| stdin.rewind()).map_err(failed)?;

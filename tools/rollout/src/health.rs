@@ -1,5 +1,5 @@
-//! The health gates. Each function describes the first problem that it finds. The text stays the
-//! same while the problem lasts, so that it is printed once.
+//! The health checks (gates) of a rollout. Each function describes the first problem that it finds.
+//! The description stays the same while the problem lasts, so that it is printed only once.
 
 use topology::ClusterRole;
 
@@ -7,7 +7,8 @@ use crate::observation::{ClusterView, Observation, Status};
 use crate::policy::Gates;
 use crate::time;
 
-/// A problem of the node itself. Being drained does not count as one.
+/// Describes a health problem of the node itself, if it has one. Being drained does not count as a
+/// problem.
 pub fn of_node(node: &Observation) -> Option<String> {
     let id = node.identity.node_id;
     match (&node.process, &node.exit, &node.status) {
@@ -27,7 +28,8 @@ pub fn of_status(status: &Status) -> Option<String> {
     (condition != "healthy").then(|| format!("the storage of node {id} is {condition}"))
 }
 
-/// A problem of the cluster as one node sees it. Node `exempt` may be drained.
+/// Describes the first cluster health problem that one node's `status` shows, if any. It is not a
+/// problem if node `exempt` is drained.
 pub fn of_peers(status: &Status, max_journal_lag: u64, exempt: Option<u32>) -> Option<String> {
     for peer in &status.nodes {
         if peer.state == "unreachable" {
@@ -58,7 +60,8 @@ fn of_replication(status: &Status, gates: &Gates) -> Option<String> {
     }
 }
 
-/// All gates except the count of crashes. Node `exempt` may be drained.
+/// Describes the first health check that the cluster fails, if any. The limit on crashes is not
+/// checked here. It is not a problem if node `exempt` is drained.
 pub fn of_cluster(view: &ClusterView, gates: &Gates, exempt: Option<u32>) -> Option<String> {
     let own = |node: &Result<Observation, String>| match node {
         Ok(node) => of_node(node),

@@ -50,16 +50,18 @@ pub struct Action {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Save the progress, act, and pass the result to [`Rollout::completed`].
+    /// The caller must save the progress, perform the action, and pass the result to
+    /// [`Rollout::completed`].
     Act(Action),
-    /// Observe again soon.
+    /// The rollout is waiting for the given reason. The caller must observe the clusters again
+    /// soon.
     Wait(String),
-    /// Nothing is due before `until`, but the gates must be watched.
+    /// No action is due before `until`, but the caller must keep checking the clusters' health.
     Idle {
         reason: String,
         until: Time,
     },
-    /// The state has changed: observe again at once.
+    /// The rollout's state has changed. The caller must observe the clusters again immediately.
     Advanced(String),
     Finished(Outcome),
 }
@@ -67,7 +69,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Done,
-    /// A gate failed, and no cluster is left half upgraded.
+    /// A health check failed and the rollout stopped. No cluster is left half upgraded.
     Stopped(String),
     /// An operator has to act; the command can then be repeated.
     Blocked(String),
@@ -79,12 +81,12 @@ pub type Views = BTreeMap<usize, ClusterView>;
 pub struct Rollout {
     policy: Policy,
     binary: Binary,
-    /// In the order of the policy.
+    /// The upgrade state of each cluster, in the order in which the policy lists the clusters.
     clusters: Vec<Upgrade>,
 }
 
 impl Rollout {
-    /// `progress` has an entry for each cluster of the policy.
+    /// Creates the state machine. `progress` must have an entry for each cluster of the policy.
     pub fn new(policy: Policy, mut progress: Progress) -> Rollout {
         let upgrade = |(position, spec): (usize, &ClusterSpec)| {
             let saved = progress.clusters.remove(&spec.name).expect("checked by the preflight");
@@ -100,7 +102,8 @@ impl Rollout {
         Progress { binary: self.binary.clone(), clusters: clusters.collect() }
     }
 
-    /// Rolls back the clusters that are partly upgraded or still baking. False if there are none.
+    /// Starts to roll back the clusters that are partly upgraded, or still being watched after
+    /// their upgrade (baking). Returns `false` if there are none.
     pub fn abort(&mut self) -> bool {
         for cluster in &mut self.clusters {
             let is_baking = matches!(cluster.progress.phase, Phase::Baking { .. });
@@ -125,9 +128,12 @@ impl Rollout {
         (0..self.clusters.len()).filter(|at| wanted(&self.clusters[*at].progress)).collect()
     }
 
-    /// The first unfinished ring and its unfinished clusters. A ring with a node in the middle of
-    /// its upgrade takes precedence, so that the node is brought back first. An earlier ring can be
-    /// unfinished too, if it was changed while the rollout was interrupted.
+    /// The first unfinished ring (group of clusters that are upgraded together), and its unfinished
+    /// clusters.
+    ///
+    /// A ring in which a node is in the middle of its upgrade takes precedence, so that the node
+    /// returns to service first. In that case an earlier ring can be unfinished too, if the policy
+    /// was changed while the rollout was interrupted.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));
@@ -140,7 +146,7 @@ impl Rollout {
         )
     }
 
-    /// The clusters that the next [`Rollout::step`] needs views of.
+    /// The clusters that the caller must observe before the next [`Rollout::step`].
     pub fn watched(&self) -> Vec<usize> {
         match (self.failure(), self.current_ring()) {
             (Some(_), _) => self.select(|one| one.is_unfinished()),
@@ -196,8 +202,9 @@ impl Rollout {
                 None => {}
             }
         }
-        // A cluster whose node is being upgraded continues even while another cluster is unhealthy,
-        // so that the node returns to service. A pending cluster waits until all are healthy.
+        // Continue a cluster whose upgrade has begun even while another cluster is unhealthy, so
+        // that its node returns to service. Start a pending cluster only when all clusters are
+        // healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {
@@ -218,7 +225,8 @@ impl Rollout {
         Step::Advanced(format!("ring {}: done", ring.tag))
     }
 
-    /// Also rolls back a cluster that was half upgraded when another one failed.
+    /// Takes the next step of the rollback after a failure. Every cluster that is half upgraded is
+    /// rolled back, not only the one that failed.
     fn roll_back(&mut self, now: Time, views: &Views, reason: String) -> Step {
         let Some(&cluster) = self.watched().first() else {
             return Step::Finished(Outcome::Stopped(reason));
@@ -229,7 +237,8 @@ impl Rollout {
         self.with((cluster, now, views), Upgrade::roll_back)
     }
 
-    /// Standbys come first, because they must understand what their primary writes.
+    /// Finalizes the cluster version of the next cluster. Standbys come first, because they must
+    /// understand the formats that their primary writes.
     fn finalize(&mut self, now: Time, views: &Views) -> Step {
         let is_primary = |cluster: &usize| {
             let mut roles = views[cluster].statuses().filter_map(|one| one.replication.as_ref());

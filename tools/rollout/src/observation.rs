@@ -7,12 +7,13 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// An executable file. Binaries are the same if their hashes are.
+/// An executable file. Two binaries count as the same if their hashes are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Binary {
     pub path: PathBuf,
     pub sha256: String,
-    /// Device, inode, size and modification time, so that an unchanged file is not hashed again.
+    /// The file's device, inode, size and modification time. While they are unchanged, the file is
+    /// not hashed again.
     pub fingerprint: String,
 }
 
@@ -64,7 +65,8 @@ fn first_cluster_version() -> u32 {
     1
 }
 
-/// Process ids are reused, so the start time is part of the identity.
+/// Identifies a process. It includes the start time, because the operating system reuses process
+/// ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessId {
     pub pid: u32,
@@ -101,7 +103,8 @@ pub struct Status {
     pub fault_tolerance: FaultTolerance,
     pub nodes: Vec<Member>,
     pub journals: Vec<Journal>,
-    /// `None` for the first release, which has no cluster version to hold.
+    /// The node's cluster version status. `None` if the node runs the first release, which has no
+    /// cluster versions.
     pub cluster_version: Option<ClusterVersion>,
     pub replication: Option<Replication>,
 }
@@ -131,7 +134,7 @@ pub struct Member {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Journal {
     pub leader: Option<u32>,
-    /// Each member's lag in entries, on the leader.
+    /// How many entries each member lags behind. Only the journal's leader reports this.
     #[serde(rename = "lacks")]
     pub lag: Vec<(u32, u64)>,
 }
@@ -154,7 +157,7 @@ impl Status {
         self.nodes.iter().any(|one| one.node_id == self.node_id && one.lifecycle == "drained")
     }
 
-    /// The last node that serves SQL cannot be drained.
+    /// Whether this node can be drained. That requires another node that serves SQL.
     pub fn can_drain(&self) -> bool {
         let serves = |one: &Member| one.lifecycle == "member" && !one.sql_addr.is_empty();
         self.nodes.iter().any(|one| one.node_id != self.node_id && serves(one))
@@ -188,7 +191,8 @@ impl Observation {
 /// One round of observations of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// In the order of the policy. An error means that the node's agent failed.
+    /// The observed state of each node, in the order of the policy. An error means that the node's
+    /// agent failed.
     pub nodes: Vec<Result<Observation, String>>,
     /// Why the policy's check command failed.
     pub check_failure: Option<String>,

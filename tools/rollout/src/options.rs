@@ -1,5 +1,6 @@
-//! Classifies the options of `quorate start`: those that green copies from blue, and the
-//! differences that block a switch.
+//! Classifies the options of `quorate start` for blue-green upgrades: which ones the new (green)
+//! cluster copies from the old (blue) one, and which differences between the clusters block a
+//! switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -7,19 +8,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How a blue/green deployment treats an option.
+/// How a blue-green upgrade treats an option of `quorate start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Not copied to green. Green has its own value, or `create` derives one from blue by other
-    /// means.
+    /// The option is not copied to the green cluster. Green has its own value, or `create` derives
+    /// one from the blue cluster by other means.
     Own,
-    /// Copied to green. The values may differ, because the option tunes a node or describes its
-    /// machine.
+    /// The option is copied from the blue cluster to the green one. The two clusters may still have
+    /// different values, because the option only tunes a node or describes its machine.
     Tuning,
-    /// Copied to green. The values must be equal at a switch.
+    /// The option is copied to the green cluster. At a switch, blue and green must have the same
+    /// value.
     Mode,
-    /// Copied to green. At a switch, green's limit must not be lower than blue's, and must be set
-    /// explicitly if blue's is.
+    /// The option is a limit, and is copied to the green cluster. At a switch, green's limit must
+    /// not be lower than blue's, and must be set explicitly if blue's is.
     Limit(Unit),
 }
 
@@ -65,7 +67,8 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("transaction-memory", Class::Tuning),
-    // A node's location, and how it became a member.
+    // The options below give a node's location and how it became a member, and are not copied to
+    // green.
     ("advertise-host", Class::Own),
     ("data-dir", Class::Own),
     ("ephemeral", Class::Own),
@@ -79,9 +82,11 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("share", Class::Own),
     ("sql-addr", Class::Own),
     ("standby-of", Class::Own),
-    // If green had blue's tags, an endpoint would send their clients to green before the switch.
+    // Green does not copy blue's tags. Otherwise an endpoint would send the clients of those tags
+    // to green before the switch.
     ("tags", Class::Own),
-    // `create` sets these for green, or they are cluster settings that green gets by replication.
+    // The options below are not copied to green. Either `create` sets them for green, or they are
+    // cluster settings that green gets by replication.
     ("admin-password-file", Class::Own),
     ("ca-dir", Class::Own),
     ("cert-lifetime", Class::Own),
@@ -91,11 +96,11 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("home-regions", Class::Own),
     ("insecure", Class::Own),
     ("locality", Class::Own),
-    // An archive belongs to one cluster.
+    // Green must not copy these options, because an archive belongs to a single cluster.
     ("archive", Class::Own),
     ("archive-key-file", Class::Own),
     ("archive-retention", Class::Own),
-    // How the process is run.
+    // The options below control how the process is run, and are not copied to green.
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
     ("tiny-thresholds", Class::Own),
@@ -104,14 +109,14 @@ pub const CLASSES: &[(&str, Class)] = &[
 /// One option of a node, as it is written on a command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value {
-    /// `None` if the node computes the default.
+    /// The option's value. `None` if the node computes the default itself.
     pub value: Option<String>,
     /// Whether a flag, a variable or the configuration file set it.
     pub is_set: bool,
 }
 
-/// The options of one node that are copied to green, by name. Options that the node's binary does
-/// not have are missing.
+/// The options of one node that are copied to the green cluster, by name. An option is absent if
+/// the node's binary does not support it.
 pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
@@ -150,7 +155,8 @@ pub fn default_statement_memory(query_memory: u64) -> u64 {
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether this option allows a node of green to take over the clients of a node of blue.
+/// Whether the values of option `name` are compatible, so that a node of the green cluster may take
+/// over the clients of a node of the blue cluster.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
@@ -166,8 +172,9 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     }
 }
 
-/// The option differences that block a switch, ignoring the options in `allowed`. For each option,
-/// every node needs a node with a compatible value in the other cluster.
+/// Lists the option differences between the blue and green clusters that block a switch, ignoring
+/// the options in `allowed`. For each option, every node must have a counterpart with a compatible
+/// value in the other cluster.
 pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
     if blue.is_empty() || green.is_empty() {
         return Vec::new();
@@ -215,7 +222,8 @@ pub fn flag_value(arguments: &[OsString], name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A value in brackets is a default.
+    /// Builds a node's options for a test. A value in brackets stands for a default that was not
+    /// set explicitly.
     fn node(name: &str, text: &str) -> Options {
         let value = |text: &str| Value {
             value: Some(text.trim_matches(['[', ']']).to_owned()).filter(|text| !text.is_empty()),
@@ -228,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn different_mode_or_lower_or_unset_limit_blocks_switch() {
+    fn different_mode_or_lower_or_unset_limit_blocks_blue_green_switch() {
         for (name, blue, green, is_refused) in [
             ("concurrency", "locking", "[optimistic]", true),
             ("concurrency", "[optimistic]", "locking", true),
@@ -253,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn one_differing_node_blocks_switch() {
+    fn one_node_with_different_options_blocks_blue_green_switch() {
         let both = ["locking", "optimistic"].map(|mode| node("concurrency", mode));
         assert_eq!(violations(&both, &both, &[]), [""; 0]);
         assert_eq!(violations(&both, &both[..1], &[]).len(), 1);

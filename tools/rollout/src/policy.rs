@@ -1,4 +1,5 @@
-//! The policy file: rings in order, the clusters with their nodes, and the health gates.
+//! The rollout's policy file. It lists the clusters with their nodes, the rings (groups of
+//! clusters) in upgrade order, and the gates (health checks) that must pass.
 
 mod file;
 mod window;
@@ -30,7 +31,8 @@ pub enum PolicyError {
 #[derive(Clone, Debug)]
 pub struct Policy {
     pub binary: Option<PathBuf>,
-    /// Finalize all clusters after the last ring has baked.
+    /// Whether to finalize the upgrade of all clusters once the last ring (group of clusters) has
+    /// stayed healthy for its bake time.
     pub finalize: bool,
     pub gates: Gates,
     pub rings: Vec<Ring>,
@@ -47,7 +49,8 @@ pub struct Ring {
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     pub name: String,
-    /// The tag of the cluster's ring. If `None`, the `--tags` of its nodes decide.
+    /// The tag of the ring (upgrade group) that the cluster belongs to. If `None`, the `--tags` of
+    /// its nodes decide.
     pub tag: Option<String>,
     pub id: Option<String>,
     pub nodes: Vec<NodeSpec>,
@@ -56,9 +59,11 @@ pub struct ClusterSpec {
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     pub data_dir: PathBuf,
-    /// The command that runs `quorate` on the node's host; `None` for this host.
+    /// The command, such as `ssh`, that runs `quorate` on the node's host. `None` if the node is on
+    /// this host.
     pub agent: Option<Vec<String>>,
-    /// `None`: the agent stops the process and starts it with the same arguments.
+    /// The commands that control the node's service. If `None`, the agent itself stops the process
+    /// and starts it again with the same arguments.
     pub service: Option<Service>,
 }
 
@@ -73,20 +78,22 @@ pub struct Service {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Gates {
-    /// The time that a restarted node has to become ready, and its cluster then has to become
-    /// healthy.
+    /// How long a restarted node may take to become ready. The cluster then gets the same time to
+    /// become healthy.
     #[serde(deserialize_with = "file::duration")]
     pub timeout: Duration,
-    /// The time that sessions and leaderships have to leave a node. It is then restarted anyway.
+    /// How long to wait for a node's sessions and journal leaderships to move to other nodes. After
+    /// that, the node is restarted anyway.
     #[serde(deserialize_with = "file::duration")]
     pub drain: Duration,
-    /// How long the cluster must be healthy after each node.
+    /// How long the cluster must stay healthy after each node's upgrade.
     #[serde(deserialize_with = "file::duration")]
     pub settle: Duration,
     /// How long the cluster may be unhealthy while no node is being restarted.
     #[serde(deserialize_with = "file::duration")]
     pub grace: Duration,
-    /// The interval between observations while waiting for a window or the end of the bake time.
+    /// The interval between health checks while the rollout waits for a maintenance window, or for
+    /// the end of the bake time (the period for which an upgraded cluster is watched).
     #[serde(deserialize_with = "file::duration")]
     pub interval: Duration,
     #[serde(deserialize_with = "file::duration")]
@@ -127,7 +134,7 @@ impl Policy {
         Policy::parse(&bytes, path.parent().unwrap_or(&path))
     }
 
-    /// Relative paths start at `folder`.
+    /// Parses a policy file. Relative paths in it are resolved against `folder`.
     pub fn parse(bytes: &[u8], folder: &Path) -> Result<Policy, PolicyError> {
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let invalid = |(offset, message): (usize, String)| PolicyError::Invalid {
@@ -157,7 +164,7 @@ impl Policy {
     }
 }
 
-/// A byte offset and a message.
+/// An error in the policy file: its byte offset and its message.
 type Located = (usize, String);
 
 fn unique_name(
@@ -274,7 +281,7 @@ nodes = [
     }
 
     #[test]
-    fn policy_errors_name_their_line() {
+    fn rollout_policy_errors_name_their_line() {
         for (right, wrong, expected) in [
             ("binary =", "program =", "line 1: unknown field `program`"),
             ("settle", "setle", "line 3: unknown field `setle`"),

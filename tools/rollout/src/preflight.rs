@@ -17,7 +17,8 @@ pub enum Refusal {
     Unfinished { cluster: String, binary: String },
 }
 
-/// The state to start from. `views` are in the order of the policy's clusters.
+/// Checks the policy and the saved progress against the clusters, and returns the progress from
+/// which the rollout starts. `views` are in the order of the policy's clusters.
 pub fn prepare(
     policy: &Policy,
     (binary, release): (&Binary, &Release),
@@ -63,7 +64,8 @@ pub fn prepare(
     Ok(progress)
 }
 
-/// The state to start an abort from. Only the clusters that it rolls back must be reachable.
+/// Checks the saved progress against the clusters, and returns the progress from which `--abort`
+/// starts. Only the clusters that the abort will roll back must be reachable.
 pub fn prepare_abort(
     policy: &Policy,
     views: &[ClusterView],
@@ -92,7 +94,8 @@ pub fn prepare_abort(
     }
 }
 
-/// The id of the one cluster that the listed nodes form.
+/// Returns the id of the cluster that the policy's nodes belong to. Fails unless they all belong to
+/// the same one.
 fn identify(spec: &ClusterSpec, view: &ClusterView) -> Result<String, String> {
     let (mut expected, mut seen) = (spec.id.clone(), BTreeSet::new());
     for (node, observed) in spec.nodes.iter().zip(&view.nodes) {
@@ -114,7 +117,7 @@ fn identify(spec: &ClusterSpec, view: &ClusterView) -> Result<String, String> {
     }
 }
 
-/// The saved state, if it still describes the cluster.
+/// Returns the cluster's saved rollout progress, if it still describes the cluster.
 fn resume(
     saved: Option<ClusterProgress>,
     id: &str,
@@ -149,8 +152,8 @@ fn begin(
     Ok(ClusterProgress { id, hold, ..ClusterProgress::default() })
 }
 
-/// The ring's tag: from the policy or from the nodes' `--tags`, which must not contradict each
-/// other.
+/// Determines the tag of the ring (upgrade group) that the cluster belongs to. The tag comes from
+/// the policy or from the nodes' `--tags`, and these must not contradict each other.
 fn tag(
     policy: &Policy,
     spec: &ClusterSpec,

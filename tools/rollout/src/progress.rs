@@ -32,7 +32,7 @@ pub struct ClusterProgress {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// No node is being worked on; some may have been upgraded.
+    /// No node of the cluster is being upgraded at the moment. Some may have been upgraded already.
     #[default]
     Pending,
     Upgrading {
@@ -60,12 +60,13 @@ pub enum Stage {
     Verify,
 }
 
-/// The hold on the cluster version, which keeps a rollback possible.
+/// Whether the rollout holds back the cluster version. Preventing its finalization keeps a rollback
+/// possible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
-    /// No hold is needed, because the new binary has no newer cluster version, or that version has
-    /// already been finalized.
+    /// The cluster version need not be held back, because the new binary has no newer cluster
+    /// version, or that version has already been finalized.
     #[default]
     Unneeded,
     Needed,
@@ -73,7 +74,8 @@ pub enum Hold {
 }
 
 impl ClusterProgress {
-    /// Whether its nodes may be drained, stopped or on different binaries because of this rollout.
+    /// Whether this rollout may have left nodes of the cluster drained, stopped or on different
+    /// binaries.
     pub fn is_unfinished(&self) -> bool {
         match self.phase {
             Phase::Pending => !self.previous.is_empty(),

@@ -29,9 +29,10 @@ const MAXIMUM_SHOWN: usize = 1_000;
 
 pub struct Options {
     pub policy: PathBuf,
-    /// Overrides the policy's.
+    /// The binary to upgrade to. Overrides the one named in the policy.
     pub binary: Option<PathBuf>,
-    /// Defaults to the policy's path with `.state` added.
+    /// The file that records the rollout's progress. Defaults to the policy's path with `.state`
+    /// added.
     pub state: Option<PathBuf>,
     pub dry_run: bool,
     pub abort: bool,
@@ -45,8 +46,8 @@ struct Runner<'a, A> {
     shown: HashSet<String>,
 }
 
-/// Runs the rollout and passes progress lines to `print`. When `interrupt` resolves, the current
-/// action is finished first.
+/// Runs the rollout and passes progress lines to `print`. When `interrupt` resolves, the rollout
+/// finishes its current action and then stops.
 pub async fn run<A: NodeApi>(
     options: &Options,
     agent: &Agent<A>,
@@ -153,7 +154,8 @@ impl<A: NodeApi> Runner<'_, A> {
         Ok(progress)
     }
 
-    /// An abort needs neither the new binary nor the clusters that it leaves alone.
+    /// Runs the checks before an abort. Unlike a rollout, an abort does not need the new binary, or
+    /// access to the clusters that it does not roll back.
     fn prepare_abort(
         &self,
         views: &[ClusterView],

@@ -13,7 +13,7 @@ impl Time {
         Time(runtime::clock::machine_time().0 / 1_000_000)
     }
 
-    /// Zero if the clock was set back.
+    /// The time elapsed since `earlier`. Zero if the clock was set back.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unlisted_crates_and_missing_folders_and_items_are_found() {
+    fn tidy_reports_crates_folders_and_items_that_differ_from_the_code_map() {
         let metadata = serde_json::json!({
             "workspace_root": "/w",
             "packages": [{ "manifest_path": "/w/libs/a/Cargo.toml" }],

@@ -28,7 +28,7 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     let mut words = command.split_whitespace().take_while(|word| *word != "--");
     let package = words.next().unwrap_or_default();
     if package.chars().all(char::is_uppercase) {
-        // An upper-case name is a placeholder.
+        // Skip the check: an upper-case name is a placeholder, not a real test name.
         return Ok(());
     }
     let line = format!("name = \"{package}\"");
@@ -62,7 +62,8 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     }
 }
 
-/// Like cargo's filter, matches a substring of a module path or of a function name.
+/// Whether the filter `name` matches a test in `source`. Like cargo's test filter, it may match any
+/// substring of a module path or of a function name.
 fn has_test(source: &SourceFile, name: &str) -> bool {
     let is_test = |line: &str| {
         let rest = line.trim_start().trim_start_matches("async ").strip_prefix("fn ");
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_match_tests_pass() {
+    fn tidy_accepts_documented_cargo_commands_that_match_a_test() {
         let text = "`cargo test -p role`, `SEED=1 cargo test -p role crash`, `cargo test -p CRATE`\n\
                     cargo test -p role --test wire w1_   # why\n\
                     `cargo test -p role --test many w2 -- --nocapture whatever`\n";
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_match_no_test_are_reported() {
+    fn tidy_reports_documented_cargo_commands_that_match_no_test() {
         for (command, why) in [
             ("cargo test -p rolle", "no package rolle"),
             ("cargo test -p role --test wires", "role/tests/wires has no tests"),

@@ -33,12 +33,13 @@ enum Layer {
     Client,
     /// Subcommands of the binary that use the types of the server.
     Command,
-    /// Published separately, so it imports no workspace crate.
+    /// A driver is published separately, so it may import no workspace crate.
     Driver,
     Node,
     Simulation,
     BlackBox,
-    /// Black-box runs, whose histories the simulation's checkers validate.
+    /// The consistency tests, which run workloads on real clusters and validate the histories with
+    /// the simulation's checkers.
     Consistency,
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_may_import_only_libraries() {
+    fn tidy_lets_role_crates_import_only_libraries() {
         assert!(import("storage", "libs/protocol").is_empty());
         assert!(import("adjudicator", "libs/coordinator").is_empty());
         assert_eq!(import("storage", "journal"), ["a crate in storage must not depend on `it`"]);

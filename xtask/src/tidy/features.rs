@@ -1,4 +1,4 @@
-//! Every dependency is used, and every debug build selects the same features.
+//! Checks that every dependency is used, and that every debug build selects the same features.
 //!
 //! All builds select the same features if every crate depends on `workspace-hack`, `workspace-hack`
 //! enables every third-party feature that any crate asks for, and the workspace's own crates have

@@ -8,9 +8,9 @@ const SKIPPED_FOLDERS: &[&str] =
     &["target", ".git", "node_modules", "__pycache__", ".venv", "venv", "quorate-data"];
 /// The extensions of the files that are read.
 const ENDINGS: &[&str] = &["rs", "md", "py", "sh", "toml"];
-/// A larger file is data, not source text.
+/// Larger files are not checked, because they are data rather than source text.
 const LARGEST_FILE_BYTES: u64 = 4 << 20;
-/// Deeper nesting indicates a cycle.
+/// The limit on folder nesting. Deeper nesting indicates a cycle.
 const DEEPEST_FOLDER: usize = 32;
 
 /// A file's path relative to the root, with `/`, and its text.

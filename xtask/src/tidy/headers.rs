@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_without_header_is_found() {
+    fn tidy_reports_a_rust_file_without_a_module_comment() {
         let files = [
             SourceFile::new("good.rs", "//! What it is.\nfn f() {}\n"),
             SourceFile::new("bare.rs", "use std::fs;\n"),

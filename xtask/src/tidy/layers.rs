@@ -1,4 +1,5 @@
-//! The modules of the query processor depend one way, in the order of the table in its `lib.rs`.
+//! Checks that the query processor's modules import each other in one direction only, following the
+//! order of the table in its `lib.rs`.
 
 use super::{Finding, SourceFile};
 
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn layers_reject_upward_imports_and_unlisted_modules() {
+    fn tidy_reports_upward_imports_and_unlisted_query_processor_modules() {
         assert_eq!(findings("low.rs", "// See crate::high."), 0);
         assert_eq!(findings("low.rs", "use crate::high::B;"), 1);
         assert_eq!(findings("low.rs", "use crate::{low, high};"), 1);

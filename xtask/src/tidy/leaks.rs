@@ -15,7 +15,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for file in files.iter().filter(is_product) {
-        // Unit tests are at the end of their file.
+        // Stop at the unit tests, which are at the end of the file and are exempt.
         for (line, text) in file.lines().take_while(|(_, text)| text.trim() != "#[cfg(test)]") {
             let code = text.split("//").next().unwrap_or_default();
             if LEAKS.iter().any(|leak| code.contains(leak)) {
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn leaks_are_found_in_product_code_only() {
+    fn tidy_reports_explicit_memory_leaks_in_product_code_only() {
         let text =
             "Box::leak(a);\nb.leak();\nwalk::leaks(c); // Box::leak(c)\n#[cfg(test)]\nd.leak();\n";
         assert_eq!(found("sql/catalog/src/routines.rs", text), [1, 2]);

@@ -4,7 +4,8 @@ use super::{Finding, SourceFile};
 
 const RULE: &str = "link";
 
-/// `exists` takes a path relative to the root.
+/// Reports the broken relative links in Markdown files. `exists` tells whether a path, given
+/// relative to the workspace root, exists.
 pub fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.has_ending("md")) {
@@ -47,7 +48,7 @@ fn targets(text: &str) -> Vec<(usize, String)> {
         if in_code {
             continue;
         }
-        // Every second piece is inline code, which is skipped.
+        // Skip inline code: after splitting at backticks, every second piece is code.
         let prose: String = line.split('`').step_by(2).collect::<Vec<_>>().join("x");
         for piece in prose.split("](").skip(1) {
             let Some((target, _)) = piece.split_once(')') else { continue };
@@ -100,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn live_links_pass() {
+    fn tidy_accepts_markdown_links_that_resolve() {
         let text = "# Top\n[a](there.md) [b](../src) [c](#top) [d](there.md#big-heading-twice)\n\
                     [e](https://example.org/x) `[f](gone.md)`\n```\n[g](gone.md)\n```\n";
         assert!(messages(text).is_empty(), "{:?}", messages(text));
     }
 
     #[test]
-    fn dead_links_are_found() {
+    fn tidy_reports_broken_markdown_links() {
         assert_eq!(messages("[a](gone.md)"), ["gone.md does not exist"]);
         assert_eq!(messages("[a](../../x)"), ["../../x leads out of the project"]);
         assert_eq!(messages("[a](there.md#small)"), ["there.md#small: there is no such heading"]);

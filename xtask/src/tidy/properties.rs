@@ -10,10 +10,11 @@ use super::{Finding, SourceFile};
 const RULE: &str = "property";
 const DEFINITIONS: &str = "docs/internals/properties.md";
 const EXEMPT: &str = "not built yet";
-/// Skipped, because this rule's own source contains the tags.
+/// The folder that this rule skips, because the rule's own source code contains the property tags
+/// that it searches for.
 const OWN_FOLDER: &str = "xtask/";
 
-/// The file and line of each property's first tag.
+/// For each property, the file and line of the first `Upholds:` or `Checks:` tag that names it.
 type Places = BTreeMap<String, (String, usize)>;
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -71,7 +72,8 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// `| **D1** | an acknowledged commit … |` is `("D1", " an acknowledged …")`.
+/// Parses a row of the properties table into its name and its remaining text: `| **D1** | an
+/// acknowledged commit … |` gives `("D1", " an acknowledged …")`.
 fn definition(line: &str) -> Option<(&str, &str)> {
     let (name, rest) = line.strip_prefix("| **")?.split_once("** |")?;
     is_name(name).then_some((name, rest))
@@ -84,7 +86,8 @@ fn is_name(word: &str) -> bool {
         && characters.all(|c| c.is_ascii_digit())
 }
 
-/// The comment lines with `tag`, each with the properties that the following sentence names.
+/// Finds the comments that contain `tag`, such as `Checks:`. Returns each one's line number and the
+/// property names in the sentence that follows the tag.
 fn tags(text: &str, tag: &str) -> Vec<(usize, Vec<String>)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
@@ -105,7 +108,7 @@ fn tags(text: &str, tag: &str) -> Vec<(usize, Vec<String>)> {
             }
             sentence.push(' ');
             sentence.push_str(next);
-            // A list of properties is never this long.
+            // Stop collecting text: a list of properties is never this long.
             if sentence.len() > 600 {
                 break;
             }
@@ -129,12 +132,12 @@ mod tests {
     }
 
     #[test]
-    fn upheld_and_checked_property_passes() {
+    fn tidy_accepts_a_property_with_both_upholds_and_checks_tags() {
         assert!(messages(&[("a.rs", "//! Upholds: D1"), ("t.rs", "/// Checks: D1")]).is_empty());
     }
 
     #[test]
-    fn property_missing_either_tag_is_reported() {
+    fn tidy_reports_a_property_without_an_upholds_or_checks_tag() {
         let upheld = messages(&[("a.rs", "//! Upholds: D1 (why)")]);
         assert_eq!(upheld, ["D1 is upheld here, but no test says that it checks it"]);
         let checked = messages(&[("a.rs", "// Checks: D1.")]);
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_empty_tags_are_found() {
+    fn tidy_reports_unknown_and_empty_property_tags() {
         let pair = "// Upholds: D1\n\n// Checks: D1\n\n";
         let unknown = messages(&[("a.rs", &format!("{pair}// Checks: Z9, D1"))]);
         assert!(unknown.contains(&"Z9 is not defined in docs/internals/properties.md".to_owned()));
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn tag_list_spans_lines_and_ends_with_its_sentence() {
+    fn tidy_reads_a_property_tag_across_lines_to_the_end_of_its_sentence() {
         let text = "//! Upholds: D1 (an append is\n//! there or not), F1 (one). Not: I2.\n";
         assert_eq!(tags(text, "Upholds:"), [(1, vec!["D1".to_owned(), "F1".to_owned()])]);
         assert_eq!(tags("//! Checks: I2 — a\nfn f() { F1 }", "Checks:")[0].1, ["I2"]);

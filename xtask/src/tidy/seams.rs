@@ -1,13 +1,14 @@
-//! Only the listed paths may read a clock, sleep on a thread or exit the process.
+//! Checks that only the listed paths read a clock, put a thread to sleep or exit the process.
 //!
-//! `clippy.toml` bans calls for the whole workspace; this rule covers those that some crates may
-//! use.
+//! `clippy.toml` bans the calls that no crate may use. This rule covers the calls that some crates
+//! may use.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "seam";
 
-/// A call, the path prefixes that may contain it, and the advice for other code.
+/// The restricted calls. Each entry has the call, the path prefixes that may contain it, and the
+/// advice that is shown for any other path.
 const SEAMS: &[(&str, &[&str], &str)] = &[
     (
         "SystemTime::now(",
@@ -22,14 +23,14 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "supervisor/",
             "gateway/",
             "journal/src/log/",
-            // Measures the thread's idle time.
+            // This file reads the clock to measure its thread's idle time.
             "crossbar/src/driver.rs",
-            // Measures the latency of appends and messages; the state machine receives the time as
-            // input.
+            // These paths read the clock to measure the latency of appends and messages. The
+            // adjudicator's state machine still receives the time as input.
             "adjudicator/src/task.rs",
             "adjudicator/src/push.rs",
             "libs/transport/",
-            // tokio's clock, which the simulator controls.
+            // These paths read tokio's clock, which the simulator controls.
             "cluster/membership/",
             "cluster/replication/src/service",
             "cluster/data-directory/",
@@ -42,13 +43,14 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tools/console/",
             "node/",
             "clients/",
-            // Measures the duration of a campaign; the simulation itself reads no clock.
+            // These files read the clock to measure how long a batch of simulations takes. The
+            // simulation itself reads no clock.
             "tests/simulation/core/src/main.rs",
             "tests/simulation/cluster/src/main.rs",
-            // The runtime's simulated time.
+            // These files read the tokio runtime's simulated time.
             "tests/simulation/cluster/src/clock.rs",
             "tests/simulation/cluster/src/world.rs",
-            // The fuzzer limits the time that a decoder may take.
+            // The fuzzer reads the clock to limit the time that a decoder may take.
             "tests/simulation/fuzz/src/lib.rs",
             "xtask/",
         ],
@@ -70,7 +72,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.has_ending("rs") && !file.is_test()) {
         for (line, text) in file.lines() {
-            // Unit tests are at the end of their file.
+            // Stop at the unit tests, which are at the end of the file and are exempt.
             if text.trim() == "#[cfg(test)]" {
                 break;
             }
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_in_a_state_machine_is_found() {
+    fn tidy_reports_a_clock_read_in_a_state_machine() {
         let text =
             "//! X.\nlet a = SystemTime::now();\nlet b = Instant::now(); // Instant::now()\n";
         assert_eq!(found("adjudicator/src/machine/multi_shard.rs", text), [2, 3]);
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_and_comments_are_exempt() {
+    fn tidy_allows_clock_reads_in_tests_and_comments() {
         assert!(found("storage/tests/storage/model.rs", "thread::sleep(x);").is_empty());
         assert!(found("storage/src/a.rs", "// process::exit(1)\n").is_empty());
         assert!(found("storage/src/a.rs", "#[cfg(test)]\nmod t { thread::sleep(x); }").is_empty());

@@ -43,14 +43,14 @@ mod tests {
     }
 
     #[test]
-    fn only_files_above_the_limit_are_found() {
+    fn tidy_reports_only_files_above_the_line_limit() {
         let findings = check_with(&[file("short.rs", 1_000), file("long.rs", 1_001)], &[]);
         assert_eq!(findings.len(), 1);
         assert_eq!((findings[0].path.as_str(), findings[0].line), ("long.rs", 1_001));
     }
 
     #[test]
-    fn stale_exemptions_are_reported() {
+    fn tidy_reports_stale_exemptions_from_the_line_limit() {
         let listed =
             [("table.rs", "generated"), ("shrunk.rs", "generated"), ("gone.rs", "generated")];
         let findings = check_with(&[file("table.rs", 2_000), file("shrunk.rs", 10)], &listed);

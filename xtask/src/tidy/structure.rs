@@ -8,9 +8,11 @@ use super::{Finding, SourceFile};
 
 const RULE: &str = "structure";
 const MAX_FUNCTION_LINES: usize = 100;
-/// A type whose methods need more files has too much state: split the type.
+/// The limit on the number of files that define methods of one type. A type that needs more files
+/// has too much state and should be split.
 const MAX_FILES_PER_TYPE: usize = 8;
-/// The recursive-descent parser has a method for each grammar rule, but only a position as state.
+/// The crate and type that are exempt from the limit on files per type. The recursive-descent
+/// parser needs a method for each grammar rule, but its only state is a position.
 const PARSER: (&str, &str) = ("sql/syntax", "Parser");
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -43,7 +45,8 @@ fn long_functions(file: &SourceFile) -> Vec<Finding> {
     for (start, line) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
         let indentation = &line[..line.len() - line.trim_start().len()];
         let is_last = |line: &&str| {
-            // A declaration in a trait has no body.
+            // A function ends at its closing brace, or at the semicolon if it is a trait method
+            // without a body.
             let rest = line.strip_prefix(indentation).unwrap_or_default();
             rest == "}" || rest.starts_with(')') && rest.ends_with(';')
         };

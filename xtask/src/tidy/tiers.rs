@@ -1,8 +1,8 @@
-//! Every test is run by a tier.
+//! Checks that every test is run by one of the test tiers.
 //!
-//! A test could escape in four ways: its target is in no tier, no tested target includes its file,
-//! it is a documentation example in a crate without doc tests, or it is a part of `tests/run` that
-//! nothing names. `words` refuses ignored tests.
+//! A test could be missed in four ways: its target is in no tier, no tested target includes its
+//! file, it is a documentation example in a crate without doc tests, or it is a part of `tests/run`
+//! that no tier lists. Ignored tests are rejected by the `words` rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_test_target_must_be_listed() {
+    fn tidy_reports_a_server_test_target_that_is_in_no_tier() {
         assert_eq!(paths("storage", "test", &[("a/main.rs", "")]), [""; 0]);
         assert_eq!(paths("tests", "test", &[("a/main.rs", "")]), ["a/main.rs"]);
     }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unlisted_client_part_is_found() {
+    fn tidy_reports_a_part_of_the_client_test_script_that_is_in_no_tier() {
         let script = include_str!("../../../tests/run");
         assert_eq!(check_client_parts(script), []);
         let more = script.replace("case $one in\n", "case $one in\n new) new ;;\n");

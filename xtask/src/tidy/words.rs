@@ -45,7 +45,7 @@ const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
 /// File and folder names that say nothing about their contents.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "stuff"];
 
-/// Skipped, because it contains the banned words.
+/// This rule's own source file. It is skipped, because it contains the banned words.
 const OWN_FILE: &str = "xtask/src/tidy/words.rs";
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_words_of_prose_are_found() {
+    fn tidy_reports_banned_words_only_as_whole_words_of_prose() {
         assert_eq!(count("a.md", "This is obviously right."), 1);
         assert_eq!(count("a.md", "leveraged"), 0);
         assert_eq!(count("a.rs", "let fixme = 1; // FIXME later"), 1);

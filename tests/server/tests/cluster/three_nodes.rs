@@ -129,7 +129,8 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
     assert_eq!(seen, ["1", "3"]);
 }
 
-/// The membership records are committed to the journals, but not yet durable in any node's storage.
+/// All nodes are killed when their membership records are committed to the journals, but not yet
+/// durable in any node's storage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn cluster_reforms_when_all_nodes_crash_just_after_joining() {
     let mut servers = three_nodes();

@@ -1,4 +1,5 @@
-//! Backup archives of release 0.2.0, and the data directories that belong to one.
+//! Opens backup archives that release 0.2.0 wrote, and the data directories that use those
+//! archives.
 
 use tests::golden::{ARCHIVE, ARCHIVE_KEY, Deployment, assert_answers};
 use tests::wait::poll;
@@ -85,7 +86,8 @@ async fn node_of_0_2_0_continues_its_backup() {
     let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
     let [source] = deployment.open(["source"]);
     assert_answers(&source, &["spread"]).await;
-    // A node that was stopped for more than a day first uploads a new snapshot.
+    // Retry the command, because a node that was stopped for more than a day must first upload a
+    // new snapshot.
     let create = || deployment.command(&source, &["backup", "create", "continued"]);
     let created = poll(global::LIMIT, || (create().code == Some(0)).then_some(()));
     assert!(created.is_some(), "{:?}", create());
@@ -98,7 +100,8 @@ async fn node_of_0_2_0_continues_its_backup() {
     let continued = fork(&deployment, "restore", "continued");
     assert_eq!(steps(&continued).await, ["1", "2", "3"]);
     assert_keeps_new_rows(&continued).await;
-    // The old retention window may have expired by now, but a named snapshot is kept.
+    // Restore the named snapshot. The old release's retention window may have expired by now, but
+    // named snapshots do not expire.
     assert_eq!(steps(&fork(&deployment, "restore", "named")).await, ["1"]);
     let [clone] = deployment.open(["clone"]);
     assert_eq!(steps(&clone).await, ["1", "10"]);

@@ -1,4 +1,5 @@
-//! Nodes, clusters and standbys that release 0.2.0 wrote before it was killed.
+//! Opens the data directories of single nodes, clusters and standbys that ran release 0.2.0 and
+//! were then killed.
 
 use tests::connect::{config, connect_as, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};

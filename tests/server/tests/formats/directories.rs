@@ -1,4 +1,5 @@
-//! Single data directories of release 0.1.0 and of builds between releases.
+//! Opens single-node data directories that were written by release 0.1.0 and by builds between
+//! releases.
 
 use tests::command::{self, assert_intact};
 use tests::connect::{connect, failure, rows};

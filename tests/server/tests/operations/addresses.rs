@@ -43,7 +43,8 @@ fn join_with_a_wrong_advertised_address_is_rejected_and_adds_no_member() {
     let join = first.node_address().to_string();
     // This node advertises 127.0.0.9, but listens only on 127.0.0.1.
     let unreachable = Options::default().with(&["--advertise-host", "127.0.0.9"]);
-    // This node advertises 127.0.0.1, where its port number belongs to the first node.
+    // This node listens on 127.0.0.9 with the first node's port number, but advertises 127.0.0.1.
+    // Its advertised address is therefore the first node's.
     let node = Some(([127, 0, 0, 9], first.node_address().port()).into());
     let mistaken = Options { node, ..Options::default() }.with(&["--advertise-host", "127.0.0.1"]);
     let cases =

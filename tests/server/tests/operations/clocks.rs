@@ -12,7 +12,8 @@ use crate::LIMIT;
 use crate::fake_kernel::{Daemon, FakeKernel};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Resolves to 127.0.0.1, but nodes treat it as the name of another machine.
+/// Options that advertise a host name which resolves to 127.0.0.1, but which nodes treat as the
+/// name of another machine.
 const REMOTE: [&str; 2] = ["--advertise-host", "127.1"];
 const PROCESS: [&str; 2] = ["--qp-isolation", "process"];
 
@@ -142,7 +143,8 @@ async fn point_in_time_restore_works_after_moving_to_an_earlier_clock() {
         });
         is_on.await.expect("backup starts");
         rows(&client, "UPDATE counter SET n = n + 1").await;
-        // The clock offset is archived with a tolerance of 10 ms.
+        // Leave a gap around the restore time, because the archive records the clock offset only to
+        // within 10 ms.
         rows(&client, "SELECT pg_sleep(0.05)").await;
         let time = rows(&client, "SELECT now() FROM pg_sleep(0.05)").await.remove(0);
         rows(&client, "DELETE FROM counter").await;

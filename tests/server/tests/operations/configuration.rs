@@ -24,7 +24,7 @@ fn write(directory: &Path, name: &str, contents: &str) -> String {
 }
 
 #[test]
-fn flags_override_variables_which_override_the_file() {
+fn flags_override_environment_variables_which_override_the_config_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let contents =
         "cache = '1k'\nrow-cache = '1k'\nquery-memory = '1k'\ninsecure = true\ntags = ['a']";
@@ -50,7 +50,7 @@ fn flags_override_variables_which_override_the_file() {
 }
 
 #[test]
-fn boolean_variables_take_the_usual_spellings_and_nothing_else() {
+fn boolean_environment_variables_accept_only_the_usual_spellings() {
     let run = |text| quorate(&["start", "--print-config"], &[("QUORATE_INSECURE", text)]);
     for (texts, value) in [(["1", "Yes", "ON", "true\r"], true), (["0", "no", "False", ""], false)]
     {

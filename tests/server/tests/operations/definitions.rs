@@ -1,5 +1,5 @@
-//! Definitions that the first release stored as text: how they behave before and after their
-//! migration.
+//! Catalog definitions that the first release stored as SQL text: tests how they behave before and
+//! after they are migrated to the current format.
 
 use tests::command::{self, assert_intact};
 use tests::connect::{config, connect, connect_as, failure, rows};
@@ -45,7 +45,7 @@ async fn ddl_before_finalization_stores_definitions_only_as_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn finalization_binds_every_definition_and_names_stale_indexes() {
+async fn upgrade_finalization_migrates_text_definitions_and_reports_stale_indexes() {
     let mut server = golden::open("format-3-definitions", Options::default());
     migrate(&server);
     assert!(server.log().contains("cannot bind a definition"), "the broken view is logged");
@@ -73,7 +73,7 @@ async fn finalization_binds_every_definition_and_names_stale_indexes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_in_a_copied_database_refer_to_the_copies() {
+async fn views_and_defaults_in_a_copied_database_refer_to_its_own_objects() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     let schema = "CREATE TABLE t (id serial PRIMARY KEY, n int);

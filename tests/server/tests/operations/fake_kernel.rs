@@ -1,4 +1,4 @@
-//! A wall clock and time daemon that only the nodes of one test see.
+//! Fakes the wall clock and the time synchronization daemon, for the nodes of one test only.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -16,7 +16,8 @@ pub enum Daemon {
     ChronyWithoutRtcsync,
     /// The `adjtimex` call is not permitted.
     Container,
-    /// Reports an error bound that has grown for an hour.
+    /// The time daemon has had no time source for an hour, and reports an error bound that has
+    /// grown accordingly.
     Outage,
 }
 

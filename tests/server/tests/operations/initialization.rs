@@ -13,7 +13,7 @@ use crate::LIMIT;
 
 const INIT: [&str; 4] = ["init", "--insecure", "--adjudicators", "1"];
 
-/// Three nodes that are not running yet.
+/// Prepares three nodes that share one `--join` list, without starting them.
 fn with_one_join_list() -> Vec<Server> {
     let mut servers: Vec<_> = (0..3).map(|_| Server::prepare(Options::adjudicators(1))).collect();
     let list = servers.iter().map(|one| format!("localhost:{}", one.node_address().port()));
@@ -40,7 +40,7 @@ fn wipe(server: &mut Server) {
 }
 
 #[test]
-fn init_on_a_wiped_first_node_is_undone() {
+fn init_on_a_wiped_first_node_creates_no_second_cluster() {
     let mut servers = with_one_join_list();
     servers.iter_mut().for_each(Server::spawn);
     wait_for_log(&servers[0], "has not joined a cluster yet", 3);

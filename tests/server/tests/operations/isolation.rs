@@ -49,7 +49,7 @@ impl Watched {
     }
 }
 
-/// Kills the query processor that serves, and waits until the node has another one.
+/// Kills the query processor that serves the sessions, and waits until the node has replaced it.
 fn kill_serving(server: &Server) {
     let serving = processors(server)[0];
     let pid = i32::try_from(serving).ok().and_then(Pid::from_raw).expect("a process");
@@ -171,7 +171,7 @@ async fn processor_crashes_never_misreport_commit_outcomes() {
     let killing = async {
         more_commits().await?;
         for _ in 0..KILLS {
-            // Randomizes what the kill interrupts.
+            // Sleep for a random time, so that the kill interrupts different work each time.
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..100))).await;
             tokio::task::block_in_place(|| kill_serving(&server));
             more_commits().await?;

@@ -21,5 +21,6 @@ mod trimmed_fork;
 mod tutorial;
 mod versions;
 
-/// For conditions that are expected to hold within seconds, on a machine that may be busy.
+/// The time limit for conditions that are expected to hold within seconds. It is generous because
+/// the machine may be busy.
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);

@@ -16,8 +16,8 @@ fn start(ulimit: &str, flags: &[&str]) -> (Server, usize) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let script = folder.path().join("limited");
     let text = format!("#!/bin/sh\nulimit {ulimit} {files} && exec \"$NODE_BINARY\" \"$@\"");
-    // A child process writes the script. If this process had it open during another thread's fork,
-    // `exec` would fail with ETXTBSY.
+    // Let a child process write the script. If this process had the file open for writing while
+    // another thread forks, executing the script would fail with ETXTBSY.
     let write = ["-c", "echo \"$1\" >\"$2\" && chmod +x \"$2\"", "sh", &text];
     assert!(Command::new("sh").args(write).arg(&script).status().expect("a shell").success());
     let environment = vec![("NODE_BINARY".into(), program().into())];

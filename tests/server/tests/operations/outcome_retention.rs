@@ -11,7 +11,7 @@ use crate::fake_kernel::{Daemon, FakeKernel};
 const HOUR_MS: i64 = 3_600_000;
 
 #[tokio::test]
-async fn outcomes_are_kept_for_a_day_and_then_unknown() {
+async fn transaction_outcomes_are_kept_for_a_day_and_then_unknown() {
     let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
     let mut server = Server::start(kernel.options());
     let mut xids = Vec::new();
@@ -22,7 +22,7 @@ async fn outcomes_are_kept_for_a_day_and_then_unknown() {
         server.restart();
     }
     let client = connect(&server).await;
-    // Assigning an id starts the expiry.
+    // Assign another transaction id, because that triggers the expiry of old outcomes.
     rows(&client, "select txid_current()").await;
     let status = async |xid: &str| {
         rows(&client, &format!("select coalesce(txid_status({xid}), 'unknown')")).await.remove(0)

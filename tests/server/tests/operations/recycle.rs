@@ -61,7 +61,8 @@ async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64
             Err(error) => return Err(failed("update")(error)),
         }
         if in_block {
-            // Keeps a cursor open while a recycle may be pending.
+            // Keep a cursor open across statements, so that a recycle of the query processor can
+            // fall between two fetches.
             client
                 .batch_execute(
                     "declare low cursor for select id from counter where id < 2 order by id",
@@ -181,7 +182,8 @@ async fn recycle(options: Options, least_duration: Duration) {
     assert!(failures.is_empty(), "{} clients failed:\n{}", failures.len(), failures.join("\n"));
     println!("{made} transactions, {conflicts} conflicts");
     assert!(over.is_some(), "only {} replacements", started() - before);
-    // The first session was idle throughout, and must have been handed over too.
+    // The first session was idle the whole time, and must also have been moved to the new query
+    // processors.
     assert_eq!(rows(&first, "select count(*) from counter").await, [(count + 1).to_string()]);
     assert!(server.is_running());
 }

@@ -15,7 +15,8 @@ fn servers(options: &[&str]) -> impl Iterator<Item = Server> {
     })
 }
 
-/// Query processor processes report their counts with a delay.
+/// Polls until the `pg_stat_database` row satisfies `condition`. Polling is needed because query
+/// processor processes report their counts with a delay.
 async fn wait_until(client: &Client, condition: &str) {
     let query =
         format!("select * from pg_stat_database where datname = 'postgres' and {condition}");

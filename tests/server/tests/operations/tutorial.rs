@@ -57,7 +57,8 @@ impl Running {
     }
 
     fn signal(&self, signal: Signal) {
-        // This fails if the command has already ended, because its process group is then empty.
+        // Ignore the error, which occurs if the command has already ended and its process group is
+        // empty.
         let _ = kill_process_group(Pid::from_child(&self.process), signal);
     }
 
@@ -132,7 +133,8 @@ fn tutorial_commands_print_the_documented_output() {
             None if line == "^C" => running.signal(Signal::INT),
             None if line.starts_with("ERROR:") => {
                 running.expect_output(line);
-                // The reader's shell stays open, but one with piped input exits at an error.
+                // Restart the SQL shell. Someone following the tutorial keeps the shell after an
+                // error, but this one reads from a pipe and so has exited.
                 *running = Running::start(&running.command, folder.path());
             }
             None => running.expect_output(line),

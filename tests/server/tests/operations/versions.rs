@@ -15,7 +15,8 @@ fn marker(node: &Server) -> Value {
     serde_json::from_slice(&text).expect("JSON")
 }
 
-/// Restarts a node with a marker that names no cluster version.
+/// Restarts a node after removing the cluster version from its `quorate.json`, so that it starts at
+/// cluster version 1.
 fn restart_at_version_1(node: &mut Server, format: u32) {
     node.kill();
     let mut marker = marker(node);
@@ -40,7 +41,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_node_delays_finalization_and_a_hold_survives_restarts() {
+async fn single_node_delays_upgrade_finalization_and_a_version_hold_survives_restarts() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
     assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");

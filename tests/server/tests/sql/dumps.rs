@@ -76,7 +76,7 @@ async fn name_subscripts_and_zero_column_copy_work() {
     assert_eq!(rows(&client, "select count(*) from empty").await, ["2"]);
 }
 
-/// pg_dump orders objects by these dependencies.
+/// `pg_dump` uses these `pg_depend` rows to order the objects that it dumps.
 #[tokio::test]
 async fn pg_depend_lists_the_types_and_functions_an_object_uses() {
     let server = Server::start(Options::default());

@@ -1,12 +1,13 @@
-//! Estimates follow the clock and the growth of tables, and cached statements get the plans that
-//! their parameters need.
+//! The planner's row estimates keep up with the passing of time and the growth of tables, and
+//! cached statements get plans that suit their parameter values.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-/// Nine tenths of the rows have owner 0, and ten rows are open. The table is committed before
-/// ANALYZE, because automatic ANALYZE removes the statistics of tables that it cannot see.
+/// Creates the table `task`, in which nine tenths of the rows have `owner` 0, and ten rows have the
+/// state `open`. The table is committed before ANALYZE, because automatic ANALYZE removes the
+/// statistics of tables that it cannot see.
 const TASKS: &str = "begin;
     create table task (id int primary key, owner int, state text, name text, at timestamptz);
     insert into task
@@ -20,7 +21,8 @@ const TASKS: &str = "begin;
     commit;
     analyze task";
 
-/// With thread isolation, the statistics views are updated without delay.
+/// Starts a node whose query processors are threads, so that the statistics views are updated
+/// without delay.
 fn start() -> Server {
     Server::start(Options::default().with(&["--qp-isolation", "thread"]))
 }
@@ -97,7 +99,7 @@ async fn estimates_extend_serial_and_time_histograms_for_new_rows() {
              from generate_series({first}, {last}) n"
         )
     };
-    // No automatic ANALYZE sees a temporary table.
+    // Use a temporary table, so that no automatic ANALYZE updates its statistics.
     run(&client, "create temporary table log (id int primary key, at timestamptz)").await;
     run(&client, &add(1, 1000)).await;
     run(&client, "analyze log").await;
@@ -162,7 +164,7 @@ async fn selective_parameters_get_custom_plans() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;
-    // The first six executions use values for which the generic plan is good enough.
+    // Each statement first runs six times with a value for which the generic plan is good enough.
     for (types, rest, first, then) in [
         ("int", "where $1 is null or id = $1", "null", "7"),
         ("bool", "where case when $1 then id = 7 else true end", "false", "true"),

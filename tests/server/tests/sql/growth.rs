@@ -10,7 +10,7 @@ use tests::{Options, Server, forming};
 use self::queries::Query;
 use self::session::{Form, Session};
 
-/// Rows of the main tables. Each size has a schema of its own.
+/// The two row counts with which the main tables are loaded. Each size has its own schema.
 const SIZES: [u64; 2] = [1_000, 5_000];
 
 /// Whether a query reads significantly more rows at the larger table size. The margin allows for a
@@ -36,7 +36,7 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
     let mut failures = Vec::new();
     for (place, mut session) in [("node", local), ("gateway", Session::start(&gateway[0]))] {
         for query in queries.iter().filter(|query| !query.grows) {
-            // To save time, the gateway runs only the prepared form if there is one.
+            // To save time on the gateway node, run only the query's prepared form if it has one.
             let skipped = if place == "gateway" { query.forms().len() - 1 } else { 0 };
             for &form in &query.forms()[skipped..] {
                 let [(small, _), (large, plan)] =

@@ -133,8 +133,8 @@ async fn gin_scans_match_seq_scans_for_random_conditions() {
     }
     insert(&client, &mut generator, 300..500).await;
     compare(&client, &mut generator, 120).await;
-    // Updates, deletes and upserts, including primary key changes and the reading transaction's
-    // uncommitted writes.
+    // Change the rows with updates, deletes and upserts. These include primary key changes, and
+    // writes that the reading transaction has not committed yet.
     for id in (0..500).step_by(7) {
         let (array, document, text) = (generator.array(), generator.document(), generator.words());
         run(

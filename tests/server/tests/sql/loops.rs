@@ -1,4 +1,5 @@
-//! Loops in one transaction, which read their own writes lazily and change arrays in place.
+//! Tests the optimizations for loops within one transaction: lazy reads of the transaction's own
+//! writes, and in-place changes of arrays.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
@@ -59,7 +60,7 @@ async fn queue_consumer_sees_rows_inserted_before_its_scan_position() {
 }
 
 #[tokio::test]
-async fn hashed_any_and_all_keep_their_results() {
+async fn any_and_all_over_large_arrays_return_correct_results() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let table = "create table t as select nullif(g, 50) as n from generate_series(1, 100) g";

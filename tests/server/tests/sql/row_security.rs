@@ -30,7 +30,7 @@ enum Condition {
     Mine,
     LevelBelow(i32),
     OneOf(i32, i32),
-    /// A subquery on `policy_list`.
+    /// The policy's condition is a subquery on the table `policy_list`.
     Listed,
 }
 
@@ -303,7 +303,7 @@ async fn load_model(admin: &Client, model: &Model) {
 /// model.
 async fn deviations(session: &Client, model: &Model, role: usize, new: Record) -> Vec<String> {
     let visible = model.visible(role);
-    // A row that a function must never be called with.
+    // The id of a row that the role may not see. A query must never pass that row to a function.
     let hidden = model.rows.iter().map(|row| row.id).find(|id| !visible.contains(id));
     let hidden = hidden.unwrap_or(0).to_string();
     let mut wanted: Vec<(String, Expected, bool)> = READS

@@ -34,7 +34,7 @@ async fn index_build_reports_the_sqlstate_that_a_function_raised() {
 }
 
 #[tokio::test]
-async fn row_shape_outlives_the_session_that_used_it_first() {
+async fn anonymous_record_type_outlives_the_session_that_first_used_it() {
     let server = Server::start(Options::default());
     let query = "select row_to_json(r) from (select 7 as id, 'Ann' as name) r";
     let expected = [r#"{"id":7,"name":"Ann"}"#];

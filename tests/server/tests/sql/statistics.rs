@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
-/// Allows for several rounds of the auto-analyze job on a busy machine.
+/// The time limit for an automatic ANALYZE. It allows for several rounds of the background job on a
+/// busy machine.
 const ANALYZE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ESTIMATE: &str = "explain select * from t where kind = 3";

@@ -1,4 +1,5 @@
-//! Values of `ctid` and `xmin` that a client keeps and sends back.
+//! Tests the system columns `ctid` and `xmin`, as used by a client that reads their values and
+//! sends them back later.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};

@@ -25,7 +25,8 @@ async fn tiny_thresholds_spill_and_stage_a_few_rows() {
             let counted = poll(LIMIT, || metric(&server, name).filter(|count| *count > 0.0));
             assert!(counted.is_some(), "{name} with {isolation} isolation");
         }
-        // Only the query processor's own thresholds decide that a sort spills.
+        // With `temp_file_limit = 0`, a sort that spills fails. This shows that the query
+        // processor's own thresholds are small enough to make this sort spill.
         rows(&client, "set temp_file_limit = 0").await;
         let sort = "select id from t order by -id";
         assert_eq!(tests::connect::failure(&client, sort).await, "53400", "{isolation}");
@@ -33,7 +34,7 @@ async fn tiny_thresholds_spill_and_stage_a_few_rows() {
 }
 
 #[tokio::test]
-async fn spill_size_grows_with_the_transaction() {
+async fn growing_transaction_spills_to_disk_in_larger_chunks() {
     let options = ["--tiny-thresholds=1", "--qp-isolation=thread"];
     let server = Server::start(Options::default().with(&options));
     let client = connect(&server).await;

@@ -6,7 +6,8 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-/// Query processor processes report their counters to the node with a delay.
+/// How long to wait for the counters, because query processor processes report them to the node
+/// with a delay.
 const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 
 async fn wait_for_rows(client: &Client, sql: &str, expected: &[&str]) {

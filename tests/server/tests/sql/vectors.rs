@@ -259,7 +259,8 @@ async fn hnsw_indexes_serve_every_distance() {
     assert_eq!(rows(&client, classes).await, ["hnsw|vector_l2_ops|f", "ivfflat|vector_l2_ops|t"]);
 }
 
-/// Waits until a search reads less than a third of the table's rows.
+/// Waits until the background job has clustered the index, which shows as a search reading less
+/// than a third of the table's rows.
 async fn wait_for_lists(client: &Client, table_rows: usize) {
     let explain = "explain (analyze, costs off, timing off) select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
     let is_sorted = poll_async(Duration::from_secs(120), || async {

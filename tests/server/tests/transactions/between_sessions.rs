@@ -194,9 +194,10 @@ fn triggers_and_functions_notify() {
     assert_eq!(notifications_in(&messages), [pair("t", "1"), pair("caught", ""), pair("t", "2")]);
 }
 
-/// Sessions move between query processors every second, and keep their locks and channels.
+/// Sessions move between query processors every second, and keep their advisory locks and LISTEN
+/// channels.
 #[tokio::test]
-async fn locks_and_channels_outlive_their_query_processor() {
+async fn advisory_locks_and_listen_channels_survive_query_processor_recycling() {
     let options = Options::default().with(&["--qp-max-age", "1s"]);
     let server = Server::start(options);
     let (holder, other) = (connect(&server).await, connect(&server).await);

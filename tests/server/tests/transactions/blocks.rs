@@ -36,7 +36,7 @@ async fn savepoints_nest_and_undo() {
     assert_eq!(failure(&client, "select 1").await, "25P02");
     run(&client, "rollback to one; savepoint one; delete from t; rollback to one").await;
     run(&client, "release one; insert into t values (4, 'd')").await;
-    // RELEASE uncovers the outer savepoint of the same name.
+    // After RELEASE of the inner savepoint, the name refers to the outer savepoint again.
     run(&client, "rollback to one; insert into t values (5, 'e'); commit").await;
     assert_eq!(rows(&client, "select a from t order by a").await, ["1", "5"]);
     assert_eq!(failure(&client, "savepoint s").await, "25P01");
@@ -346,7 +346,8 @@ async fn create_table_as_select_into_and_materialized_views_work() {
     run(&client, "revoke create on schema public from reader; drop role reader").await;
 }
 
-/// pg_dump 17 and later set `transaction_timeout = 0` in every dump.
+/// The `transaction_timeout` setting must exist, because pg_dump 17 and later set it to 0 in every
+/// dump.
 #[tokio::test]
 async fn transaction_timeout_terminates_the_session() {
     let (server, client) = start().await;

@@ -67,7 +67,7 @@ async fn hot_key_queue_keeps_conflicts_rare() {
 }
 
 #[tokio::test]
-async fn snapshot_stays_if_a_row_it_read_has_changed() {
+async fn hot_key_write_keeps_the_snapshot_if_a_row_it_read_has_changed() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -97,7 +97,7 @@ async fn conflict_on_a_hot_key_is_reported_before_commit() {
 }
 
 #[tokio::test]
-async fn snapshot_advances_if_its_reads_are_unchanged() {
+async fn hot_key_write_advances_the_snapshot_if_its_reads_are_unchanged() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -117,8 +117,8 @@ async fn hot_key_wait_is_cancellable_and_idle_holders_expire() {
     run(&one, "begin; update c set n = n + 1 where id = 1").await;
     run(&two, "set statement_timeout = 300").await;
     assert_eq!(failure(&two, "update c set n = n + 1 where id = 1").await, "57014");
-    // The holder is idle. When its lease expires the next writer proceeds, and the holder's COMMIT
-    // fails.
+    // The session that holds the row's hot-key lock is idle. When its lease expires, the next
+    // writer proceeds, and the idle session's COMMIT fails.
     run(&three, "update c set n = n + 10 where id = 1").await;
     assert_eq!(failure(&one, "commit").await, "40001");
     assert_eq!(rows(&two, "select n from c where id = 1").await, ["10"]);

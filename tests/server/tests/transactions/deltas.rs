@@ -42,7 +42,8 @@ async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(
     run(two, second).await;
     run(one, "commit").await;
     let result = two.batch_execute("commit").await;
-    // Callers use uncontended keys, so neither transaction waits in a hot-key queue.
+    // This is a plain commit race: callers use uncontended keys, so neither transaction waited in a
+    // hot-key queue.
     result.map_err(|error| sqlstate(&error))
 }
 

@@ -144,7 +144,8 @@ async fn failed_or_cancelled_index_build_leaves_no_index() {
     token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
     let (client, result) = building.await.expect("does not panic");
     let count = "select count(*) from pg_index where indrelid = 't'::regclass";
-    // The cancellation may have come too late.
+    // The cancel request may have arrived after the index build finished, so both outcomes are
+    // valid.
     let expected = if result.is_ok() { "2" } else { "1" };
     assert_eq!(rows(&client, count).await, [expected]);
 }
@@ -240,10 +241,10 @@ async fn back_to_back_table_rewrites_succeed() {
     }
 }
 
-/// `tests/server/examples/online_changes.rs` runs the same changes on many rows, kills the node
-/// during each, and measures stalls.
+/// The example `tests/server/examples/online_changes.rs` is a larger version of this test: it runs
+/// the same schema changes on many rows, kills the node during each, and measures stalls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn online_changes_cause_writers_no_errors_but_conflicts() {
+async fn online_schema_changes_cause_writers_no_errors_except_conflicts() {
     const KILLED: usize = 1;
     let mut server = Server::start(Options::default());
     let mut model = fill(&connect(&server).await, 4_000).await;
@@ -313,7 +314,7 @@ async fn failed_or_cancelled_rewrite_leaves_the_table_unchanged() {
     token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
     let (client, result) = changing.await.expect("does not panic");
     let ty = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
-    // The cancellation may have come too late.
+    // The cancel request may have arrived after the rewrite finished, so both outcomes are valid.
     let expected = if result.is_ok() { "bigint" } else { "integer" };
     assert_eq!(rows(&client, ty).await, [expected]);
     assert_eq!(rows(&client, "select sum(hashtext(t::text)) from t").await, before);

@@ -1,5 +1,5 @@
-//! `quorate bench`: TPC-C keeps its consistency conditions, each condition notices damage, and
-//! counters are exact.
+//! Tests `quorate bench`: TPC-C keeps its consistency conditions, the check of each condition
+//! detects deliberately damaged data, and the counter workload's sums are exact.
 
 use std::process::{Command, Output};
 

@@ -65,7 +65,7 @@ impl Browser {
         Browser { tls: Some(Arc::new(config)), ..self.clone() }
     }
 
-    /// HTTP/1.0, so that the body is not chunked.
+    /// Formats a request. It uses HTTP/1.0, so that the response body is not chunked.
     fn request(&self, method: &str, path: &str, body: &str) -> String {
         let headers = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
         let (headers, length) = (headers.collect::<String>(), body.len());
@@ -74,7 +74,8 @@ impl Browser {
 
     fn send(&self, method: &str, path: &str, body: &str) -> Response {
         fn exchange(mut stream: impl Read + Write, request: &str) -> Vec<u8> {
-            // A refusal may reset the connection before all of the request is sent.
+            // Ignore write errors: a server that refuses the request may reset the connection
+            // before the whole request is sent.
             let _ = stream.write_all(request.as_bytes());
             let mut bytes = Vec::new();
             let _ = stream.read_to_end(&mut bytes);
@@ -217,8 +218,8 @@ fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
 }
 
 fn sign_in_from_the_network() {
-    // In a separate network namespace, connections to this address also originate from it, not from
-    // loopback.
+    // Use a separate network namespace. There, a connection to this address also has it as its
+    // source address, so the client does not count as a loopback client.
     let host = Ipv4Addr::new(10, 77, 0, 1);
     let (namespace, _device) = Namespace::create(host).expect("a network namespace");
     namespace.within(|| {
@@ -327,7 +328,8 @@ fn console_sums_the_commits_of_all_nodes() {
         let cluster = watcher.get("/console/api/cluster?seconds=300").json();
         let rates =
             cluster["points"].as_array()?.iter().filter_map(|point| point["writes"].as_f64());
-        // Each point is a rate per second, averaged over two seconds.
+        // Each chart point is a per-second rate over two seconds, so twice the sum is the total
+        // count.
         Some((rates.sum::<f64>() * 2.0).round())
     };
     watcher.value("INSERT INTO t VALUES (2)");

@@ -13,8 +13,8 @@ use tests::wire::{
 use tests::{Options, Server};
 
 const MANY_ROWS: &str = "select g, repeat('x', 1000) from generate_series(1, 150000) g";
-/// A cross join, because PostgreSQL materializes a single function in FROM before it returns the
-/// first row.
+/// A query with practically endless output. It uses a cross join, because PostgreSQL would
+/// materialize a single function in FROM before it returns the first row.
 const ENDLESS_ROWS: &str = "select a, repeat('x', 1000)
     from generate_series(1, 100000) a, generate_series(1, 100000) b";
 const MEBIBYTE: u64 = 1 << 20;
@@ -629,14 +629,14 @@ fn memory(server: &Server) -> u64 {
     }
 }
 
-/// CPU ticks that the node uses in a stretch of time.
+/// The CPU ticks that the node uses during the next `stretch` of time.
 fn cpu(server: &Server, stretch: Duration) -> u64 {
     if server.is_external() {
         return 0;
     }
     let before = server.cpu_ticks();
     let begun = std::time::Instant::now();
-    // This waits out the measurement interval, not a condition.
+    // This loop only lets the measurement interval pass; it does not poll for a condition.
     while begun.elapsed() < stretch {
         std::thread::yield_now();
         std::thread::park_timeout(stretch.saturating_sub(begun.elapsed()));
@@ -651,7 +651,8 @@ fn failed_implicit_commit_replaces_the_last_command_complete() {
     wire.run("drop table if exists done; create table done (a int primary key, b int); insert into done values (1, 0)");
     let mut other = Wire::start(&server);
     other.run("select pg_advisory_lock(2)");
-    // The server does not retry this string, because it takes a session-level lock.
+    // The server does not retry this query after a conflict, because the query takes a
+    // session-level lock.
     let text = "update done set b = 1 where a = 1; select pg_advisory_lock(1), pg_advisory_lock(2)";
     wire.send(&frontend::query(text));
     // Once `wire` holds advisory lock 1, its UPDATE has run. `other` then commits a conflicting

@@ -106,7 +106,8 @@ async fn scram_rejects_channel_binding_downgrades() {
 #[tokio::test]
 async fn scram_iterations_cost_the_server_no_cpu() {
     const ATTEMPTS: u32 = 20;
-    /// In ticks of 10 ms. A million iterations take at least a third of a second per attempt.
+    /// The limit on the server's CPU time, in ticks of 10 ms. If the server computed a million
+    /// SCRAM iterations, each attempt would take at least a third of a second.
     const MOST_TICKS: u64 = 200;
     let server = Server::start(Options::secure());
     let admin = connect(&server).await;
@@ -337,7 +338,8 @@ async fn privileges_are_checked_for_every_action() {
         ("select * from s.v", "select on s.v"),
         ("create table s.own (a int)", "create on schema s"),
     ] {
-        // UPDATE and DELETE also need SELECT for their WHERE clause, which the first case grants.
+        // UPDATE and DELETE also need the SELECT privilege for their WHERE clause. The loop's first
+        // case has already granted it.
         assert_eq!(failure(&plain, sql).await, "42501", "{sql} before the grant");
         admin.batch_execute(&format!("grant {grant} to plain")).await.expect("granted");
         if let Err(error) = plain.batch_execute(sql).await {
@@ -413,7 +415,8 @@ async fn new_sessions_inherit_no_state() {
             .await
             .expect("set");
             drop(one);
-            // Sessions follow each other both on one query processor and across a recycle.
+            // Recycle the query processor once, so that the test covers consecutive sessions both
+            // on one query processor and on different ones.
             if round == 1 {
                 wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
             }

@@ -1,4 +1,5 @@
-//! Parameters and inquiry functions whose effect a comparison with PostgreSQL cannot show.
+//! Tests of settings and system information functions whose effects the differential tests against
+//! PostgreSQL cannot show.
 
 use std::time::Duration;
 

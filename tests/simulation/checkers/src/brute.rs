@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::{History, Operation, Status, Transaction};
 use crate::isolation::Level;
 
-/// The search is exponential in the number of transactions.
+/// The largest history that this checker accepts, because its search is exponential in the number
+/// of transactions.
 pub const MAX_TRANSACTIONS: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,8 +1,8 @@
-//! Checks counters: each value read must lie between the sum of the deltas that certainly applied
-//! and of those that may have.
+//! Checks counters. Each value read must include the deltas that were certainly applied, and may
+//! include those that were possibly applied, which gives a lower and an upper bound.
 //!
-//! It does not use the commit order, so it is independent of the oracle. A lost or doubled delta
-//! shows at the latest in a read after all outcomes are known.
+//! The check does not use the commit order, so it is independent of the `oracle` module. A lost or
+//! doubled delta is detected at the latest by a read after all outcomes are known.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct Change {
     pub key: u64,
     pub amount: i64,
     pub status: Status,
-    /// Event numbers, in one order for all clients.
+    /// `invoked` and `completed` are positions in a single order of all clients' events.
     pub invoked: u32,
     pub completed: u32,
 }
@@ -30,7 +30,7 @@ pub struct CounterRead {
     pub completed: u32,
 }
 
-/// A read outside the possible range.
+/// A counter read whose value is outside the possible range, `least` to `most`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub read: CounterRead,
@@ -49,8 +49,9 @@ impl fmt::Display for Fault {
     }
 }
 
-/// All counters start at `opening`. With `strong`, a read must include every change acknowledged
-/// before it was invoked.
+/// Checks that every counter read is within the range that the `changes` allow. All counters start
+/// at `opening`. With `strong`, a read must include every change that was acknowledged before the
+/// read began.
 pub fn check(opening: i64, changes: &[Change], reads: &[CounterRead], strong: bool) -> Vec<Fault> {
     let faults = reads.iter().filter_map(|read| {
         let (mut least, mut most) = (opening, opening);

@@ -19,7 +19,7 @@ pub enum Reported {
 pub enum Fault {
     /// Acknowledged, but in no journal.
     Lost { transaction: u64, tau_commit: u64 },
-    /// Acknowledged with another timestamp than its journal has.
+    /// The commit was acknowledged with a timestamp that differs from the one in its journal.
     Moved { transaction: u64, acknowledged: u64, held: u64 },
     /// Refused, but in a journal.
     Refused { transaction: u64, tau_commit: u64 },
@@ -57,8 +57,9 @@ impl fmt::Display for Fault {
     }
 }
 
-/// `held` lists every transaction in the journals with its `tau_commit`. Leave read-only
-/// transactions out of `reported`, because they are in no journal.
+/// Compares the outcomes that were `reported` to clients with the contents of the journals. `held`
+/// lists every transaction in the journals with its `tau_commit`. Leave read-only transactions out
+/// of `reported`, because they are in no journal.
 pub fn check(reported: &BTreeMap<u64, Reported>, held: &[(u64, u64)]) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut found: BTreeMap<u64, u64> = BTreeMap::new();

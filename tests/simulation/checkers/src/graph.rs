@@ -4,9 +4,9 @@
 /// The kind of dependency that an edge stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reason {
-    /// An edge that is no dependency between transactions, and is left out of witnesses. It leads
-    /// from a transaction's begin to its commit, or out of a hub (an auxiliary node that fans out
-    /// to a key's unobserved appends).
+    /// An edge that is not a dependency between transactions, and is left out of reported cycles.
+    /// It leads from a transaction's begin to its commit, or out of a hub (an auxiliary node with
+    /// an edge to each append of a key that was never read).
     Structural,
     WriteWrite,
     WriteRead,

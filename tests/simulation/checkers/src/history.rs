@@ -8,11 +8,12 @@ use serde_json::Value;
 /// A transaction's outcome, as reported to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
-    /// Acknowledged.
+    /// The commit was acknowledged to the client.
     Committed,
     /// Certainly aborted.
     Failed,
-    /// Committed or aborted. A transaction that never completed is also unknown.
+    /// The transaction may have committed or aborted. This is also the status of a transaction that
+    /// never completed.
     Unknown,
 }
 
@@ -29,7 +30,7 @@ pub enum Operation {
 /// One transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Transaction {
-    /// The client that ran it. A process runs one transaction at a time.
+    /// The client that ran the transaction. Each client runs one transaction at a time.
     pub process: u32,
     pub status: Status,
     /// The event number just before the transaction was sent.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The error describes the violation.
+/// The result of checking an invariant. The error describes the violation.
 pub type Verdict = Result<(), String>;
 
 /// The balances sum to `total`, and none is negative. Balances are two's complement, so that an
@@ -41,8 +41,8 @@ pub fn ring(successors: &[(u64, u64)], elements: u64) -> Verdict {
     if at == start { Ok(()) } else { Err(format!("the ring does not come back to {start}")) }
 }
 
-/// At least one person of each pair is on duty. Write skew breaks this, so it holds only under
-/// SERIALIZABLE.
+/// Checks that at least one person of each pair is on duty. Write skew breaks this invariant, so it
+/// holds only under SERIALIZABLE.
 pub fn on_duty(pairs: &[((u64, u64), (u64, u64))]) -> Verdict {
     match pairs.iter().find(|(one, two)| one.1 == 0 && two.1 == 0) {
         Some((one, two)) => Err(format!("neither {} nor {} is on duty", one.0, two.0)),
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bank_requires_the_total_and_no_overdraft() {
+    fn bank_invariant_requires_a_constant_total_and_no_overdraft() {
         assert!(bank(&[(0, 4), (1, 6)], 2, 10).is_ok());
         assert!(bank(&[(0, 4), (1, 5)], 2, 10).is_err());
         assert!(bank(&[(0, 10)], 2, 10).is_err());
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_requires_one_cycle_through_all_elements() {
+    fn ring_invariant_requires_one_cycle_through_all_elements() {
         assert!(ring(&[(0, 2), (1, 0), (2, 1)], 3).is_ok());
         assert!(ring(&[(0, 1), (1, 0), (2, 2)], 3).is_err());
         assert!(ring(&[(0, 1), (1, 2), (2, 1)], 3).is_err());
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn on_duty_requires_one_person_of_each_pair() {
+    fn write_skew_invariant_requires_one_person_of_each_pair_on_duty() {
         assert!(on_duty(&[((0, 1), (1, 0)), ((2, 0), (3, 1))]).is_ok());
         assert!(on_duty(&[((0, 0), (1, 0))]).is_err());
     }

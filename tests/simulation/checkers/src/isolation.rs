@@ -1,9 +1,9 @@
 //! Checks a client-side history for snapshot isolation or serializability, in linear time.
 //!
 //! This module builds the dependency graph that the crate documentation describes. Failed
-//! transactions add no edges. Unknown transactions may have committed: their writes get incoming
-//! edges, and outgoing ones once they are read. Their reads are ignored, and they precede nothing
-//! in real time.
+//! transactions add no edges. A transaction with an unknown outcome may have committed, so its
+//! writes get incoming edges, and also outgoing edges once another transaction has read them. Its
+//! reads are ignored, and it precedes nothing in real time.
 
 use crate::graph::{Builder, Graph, Reason};
 use crate::history::{History, Status};
@@ -16,7 +16,7 @@ use crate::witness;
 pub enum Level {
     /// Plain snapshot isolation, which holds even if clocks exceed their error bound.
     Snapshot,
-    /// A process also sees its own earlier commits.
+    /// Snapshot isolation in which each client also sees its own earlier commits.
     SessionSnapshot,
     /// A transaction also sees every commit that was acknowledged before it began.
     StrongSnapshot,
@@ -33,14 +33,14 @@ impl Level {
         matches!(self, Level::StrongSnapshot | Level::StrictSerializable)
     }
 
-    /// The level without its session and real-time order.
+    /// This isolation level without the requirements of session order and real-time order.
     fn plain(self) -> Level {
         if self.is_serializable() { Level::Serializable } else { Level::Snapshot }
     }
 }
 
-/// Numbers the graph's nodes: first the transactions, then the real-time events, then two hubs per
-/// key.
+/// Numbers the nodes of the dependency graph: first the transactions, then the real-time events,
+/// then two auxiliary nodes (hubs) per key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     is_serializable: bool,
@@ -74,7 +74,8 @@ impl Layout {
         self.start(self.transactions) + event
     }
 
-    /// The transaction that a node belongs to, unless it is an event or a hub.
+    /// The transaction that a node of the dependency graph belongs to. `None` for the auxiliary
+    /// nodes (events and hubs), which belong to no transaction.
     pub fn transaction(&self, node: u32) -> Option<u32> {
         let transaction = if self.is_serializable { node } else { node / 2 };
         (transaction < self.transactions).then_some(transaction)
@@ -101,8 +102,9 @@ pub fn check(history: &History, level: Level) -> Report {
         let mut ignored = Report::default();
         let (layout, graph) = build_graph(history, &versions, level, &mut ignored);
         let all = graph.components();
-        // Report cycles that need session or real-time order only if data dependencies alone form
-        // no cycle. Such a cycle has already been reported.
+        // Report cycles that depend on session order or real-time order only if the data
+        // dependencies alone form no cycle. A cycle of data dependencies has already been reported
+        // above.
         let more: Vec<Vec<u32>> = if components.is_empty() { all } else { Vec::new() };
         witness::explain(&graph, &layout, &more, &versions, level, &mut report);
     }
@@ -151,8 +153,8 @@ fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The node that links a key's last observed writer to all its unobserved appends. Hubs keep the
-/// number of edges linear.
+/// The auxiliary graph node (hub) that links the last writer of a key whose append was read to all
+/// appends of that key that were never read. Hubs keep the number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }
@@ -212,8 +214,9 @@ fn add_read_edges(
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // The reader made one of the unobserved appends itself, so an edge to the hub would
-                // order it before itself. Add direct edges to the other writers instead.
+                // The reader itself made one of the appends that were never read, so an edge to the
+                // node that stands for all of them (the hub) would order the reader before itself.
+                // Add direct edges to the other writers instead.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);

@@ -13,7 +13,7 @@ pub struct Commit {
     pub transaction: u64,
     pub tau_start: u64,
     pub tau_commit: u64,
-    /// `None` deletes.
+    /// Each written key with its new value. A value of `None` deletes the key.
     pub writes: Vec<(u64, Option<u64>)>,
     /// The amount added to each counter.
     pub row_deltas: Vec<(u64, i64)>,
@@ -26,9 +26,9 @@ pub struct Commit {
 pub struct Observation {
     pub transaction: u64,
     pub tau: u64,
-    /// Inclusive.
+    /// The first key of the range, inclusive.
     pub first: u64,
-    /// Inclusive; the same as `first` for a single key.
+    /// The last key of the range, inclusive. It equals `first` for a read of a single key.
     pub last: u64,
     pub rows: Vec<(u64, u64)>,
 }
@@ -51,8 +51,8 @@ pub enum Fault {
     ReadOverwritten { key: u64, reader: u64, writer: u64 },
     /// A read that differs from the model.
     WrongRead { observation: Observation, expected: Vec<(u64, u64)> },
-    /// A transaction began after an acknowledgement, but with a `tau_start` below that
-    /// `tau_commit`.
+    /// A transaction began after a commit was acknowledged, but its `tau_start` is below that
+    /// commit's `tau_commit`.
     NotSeen { acknowledged: u64, tau_commit: u64, began: u64, tau_start: u64 },
 }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_compared_with_the_state_at_their_timestamp() {
+    fn history_checker_compares_reads_with_the_state_at_their_timestamp() {
         let commits = [commit(1, 0, 10, 5, 50), commit(2, 10, 20, 5, 51)];
         let read = |tau, rows: &[(u64, u64)]| Observation {
             transaction: 9,

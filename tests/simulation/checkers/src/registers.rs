@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::history::{History, Operation, Status, Transaction};
 
-/// One step. Values are unique for each key.
+/// One read or write of a register. No value is written twice to the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
     Write { key: u64, value: u64 },
@@ -22,11 +22,12 @@ pub struct RegisterTransaction {
     pub invoked: u32,
     pub completed: Option<u32>,
     pub accesses: Vec<Access>,
-    /// Orders the transaction's versions. Set if it is known to have committed.
+    /// The commit timestamp, which orders the versions that this transaction wrote. Set only if the
+    /// transaction is known to have committed.
     pub tau_commit: Option<u64>,
 }
 
-/// The equivalent list-append history.
+/// Converts a history of register reads and writes to the equivalent history of list appends.
 pub fn as_lists(transactions: &[RegisterTransaction], events: u32) -> History {
     let mut versions: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
     for one in transactions {

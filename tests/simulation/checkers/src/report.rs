@@ -66,14 +66,15 @@ pub enum Basis {
 pub struct Finding {
     pub class: Class,
     pub basis: Basis,
-    /// Indexes into the history.
+    /// The transactions involved, as indexes into the history.
     pub transactions: Vec<usize>,
     /// An explanation of the anomaly, in prose.
     pub witness: String,
 }
 
 impl Finding {
-    /// The class with the suffix that Elle would give it.
+    /// The anomaly's name as the Elle checker would print it: the class, with a suffix if the cycle
+    /// depends on process order or real-time order.
     pub fn name(&self) -> String {
         match self.basis {
             Basis::Data => self.class.name().to_owned(),
@@ -115,7 +116,7 @@ pub struct MinimumCoverage {
     pub write_read: u64,
     pub read_write: u64,
     pub skews: u64,
-    /// Failed transactions, per thousand with a known outcome.
+    /// The minimum number of failed transactions, per thousand transactions with a known outcome.
     pub failed_per_mille: u64,
 }
 

@@ -1,8 +1,9 @@
-//! Infers each key's version order from the reads, and finds the anomalies that need no graph.
+//! Infers each key's version order from the reads, and finds the anomalies that need no dependency
+//! graph.
 //!
-//! Every read returns the whole list, so the longest read of a key gives its version order. Further
-//! appends by the last observed writer follow directly. Appends that were never read come after
-//! those, unordered.
+//! Every read returns the whole list, so the longest read of a key gives its version order. If the
+//! transaction that wrote the last element of that read appended more elements, those come next.
+//! All other appends that were never read come after them, in unknown order.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,7 +26,8 @@ pub(crate) struct KeyVersions {
     pub unobserved: Vec<Version>,
 }
 
-/// A committed read, as the number of versions that it saw before its own appends.
+/// A read by a committed transaction, reduced to the number of the key's versions that it saw, not
+/// counting its own appends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
     pub reader: u32,
@@ -249,7 +251,8 @@ impl<'h> Inference<'h> {
                 }
                 let versions = &mut keys[dense[key] as usize];
                 let version = Version { value: *value, writer: index as u32 };
-                // Later appends by the last observed writer directly follow the observed ones.
+                // If this unread append comes from the transaction that wrote the last element
+                // read, it directly follows that element in the version order.
                 let listed = longest[key].len();
                 let continues = listed > 0
                     && versions
@@ -265,8 +268,8 @@ impl<'h> Inference<'h> {
         }
     }
 
-    /// Checks that every read of a key is a prefix of its longest read. Reads that are not are
-    /// reported, and add no edges to the graph.
+    /// Checks that every list read from a key is a prefix of the longest list read from that key. A
+    /// read that is not a prefix is reported, and adds no edges to the dependency graph.
     fn compare(&mut self, seen: &[Seen<'h>], strong: bool, versions: &mut Versions) {
         let mut kept = Vec::with_capacity(seen.len());
         for (read, at) in seen.iter().zip(std::mem::take(&mut versions.reads)) {

@@ -16,7 +16,8 @@ struct Hop {
     key: u32,
 }
 
-/// Adds a finding for each component, with a shortest cycle as its witness.
+/// Adds a finding for each strongly connected component of the dependency graph, with a shortest
+/// cycle as the evidence.
 pub(crate) fn explain(
     graph: &Graph,
     layout: &Layout,
@@ -25,7 +26,7 @@ pub(crate) fn explain(
     level: Level,
     report: &mut Report,
 ) {
-    /// The number of components that are searched for a short cycle.
+    /// The maximum number of strongly connected components that are searched for a short cycle.
     const MAX_SEARCHED: usize = 32;
     for component in components.iter().take(MAX_SEARCHED) {
         let hops = hops(&graph.shortest_cycle(component), layout);
@@ -35,7 +36,8 @@ pub(crate) fn explain(
     }
 }
 
-/// Reduces a cycle to its transactions, without event and hub nodes.
+/// Reduces a cycle of the dependency graph to its transactions, leaving out the auxiliary nodes
+/// (events and hubs).
 fn hops(steps: &[Step], layout: &Layout) -> Vec<Hop> {
     let Some(first) = steps.iter().position(|step| layout.transaction(step.from).is_some()) else {
         return Vec::new();

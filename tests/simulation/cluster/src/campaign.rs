@@ -14,10 +14,12 @@ use runtime::fault_injection::{Mark, Site};
 use crate::plan::MUTANTS;
 use crate::verdict::Outcome;
 
-/// The time limit of one run, which catches livelocks. A normal run takes a few CPU seconds.
+/// The time limit for simulating one seed, which catches livelocks. A normal simulation takes a few
+/// CPU seconds.
 const RUN_LIMIT: Duration = Duration::from_secs(300);
 
-/// The events that a campaign over all mixes must reach. Without them, a pass proves little.
+/// The coverage points (notable events) that a batch of simulations over all fault mixes must
+/// reach. If one is missed, a pass proves little.
 pub const EXPECTED_MARKS: [&str; 24] = [
     "all lost power",
     "clock stepped",
@@ -45,7 +47,8 @@ pub const EXPECTED_MARKS: [&str; 24] = [
     "sync failed",
 ];
 
-/// Membership events. They are counted only while faults are being injected.
+/// The coverage points for membership changes. They are counted only while faults are being
+/// injected.
 pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: joined: full node",
     "membership: joined: witness",
@@ -62,12 +65,12 @@ pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: read from a storage shard",
 ];
 
-/// The coverage marks of the simulator itself and of the production code that it runs.
+/// The coverage points of the simulator itself and of the production code that it runs.
 fn expected_marks() -> impl Iterator<Item = &'static str> {
     EXPECTED_MARKS.into_iter().chain(MEMBERSHIP_MARKS).chain(Mark::ALL.map(Mark::name))
 }
 
-/// The parameters of a campaign.
+/// The parameters for simulating a range of seeds.
 #[derive(Clone, Debug)]
 pub struct CampaignOptions {
     /// The simulator's executable.
@@ -78,7 +81,7 @@ pub struct CampaignOptions {
     /// An index into [`MUTANTS`].
     pub mutant: Option<usize>,
     pub threads: usize,
-    /// The campaign stops after this many failed seeds.
+    /// No further seeds are started after this many have failed.
     pub max_failures: usize,
 }
 
@@ -95,7 +98,7 @@ pub fn replay_command(seed: u64, plan: Option<&str>, mutant: Option<usize>) -> S
     format!("cargo run -p simulation-cluster -- --seed {seed}{plan}{mutant} --trace")
 }
 
-/// The aggregated results of many runs.
+/// The combined results of simulating many seeds.
 #[derive(Debug, Default)]
 pub struct Campaign {
     pub runs: u64,
@@ -120,13 +123,13 @@ impl Campaign {
         }
     }
 
-    /// The marks that no run reached, and the fault injection sites that never fired.
+    /// The coverage points that no seed reached, and the fault injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let all = expected_marks().chain(Site::ALL.map(Site::name));
         all.filter(|mark| !self.marks.contains_key(*mark)).collect()
     }
 
-    /// A summary of the marks reached and the fault injection sites that fired.
+    /// A summary of the coverage points that were reached and the fault injection sites that fired.
     pub fn coverage(&self) -> String {
         let missing = self.missing();
         let (mut sites, mut marks) = (0, 0);
@@ -169,13 +172,15 @@ pub fn run_in_child(options: &CampaignOptions, seed: u64) -> Outcome {
     let (sender, read) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = String::new();
-        // After a read error the report is incomplete, which `parse` rejects.
+        // Ignore a read error: it leaves the report incomplete, and `parse` rejects an incomplete
+        // report.
         let _ = output.read_to_string(&mut text);
         let _ = sender.send(text);
     });
     let text = read.recv_timeout(RUN_LIMIT);
     if text.is_err() {
-        // The run is livelocked. `kill` fails only if the process has already exited.
+        // The time limit has passed, so treat the simulation as livelocked and kill it. `kill`
+        // fails only if the process has already exited.
         let _ = child.kill();
     }
     let _ = child.wait();
@@ -253,7 +258,7 @@ fn parse(text: &str) -> Option<Outcome> {
     None
 }
 
-/// The number of runs that each checker failed, highest first.
+/// For each checker, the number of seeds in which it found a violation, highest first.
 pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for outcome in failed {
@@ -270,7 +275,8 @@ pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
     counts
 }
 
-/// Runs a campaign for each mutant. Returns a Markdown table, and whether all were detected.
+/// Simulates a range of seeds with each mutant (deliberate bug). Returns a Markdown table of the
+/// results, and whether every mutant was detected.
 pub fn mutants(options: &CampaignOptions) -> (String, bool) {
     let mut text = String::from(
         "| mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- |\n",
@@ -298,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_round_trips_and_rejects_truncation() {
+    fn simulation_report_round_trips_and_rejects_truncation() {
         let outcome = Outcome {
             seed: 7,
             mix: "storm".to_owned(),

@@ -116,7 +116,8 @@ pub async fn run(context: Context, index: usize) {
         client.think(80).await;
         let kind = client.draw();
         client.transact(kind).await;
-        // Clients also move without a failure, so that nodes that have just joined get traffic.
+        // Sometimes switch to another node even without a failure, so that nodes that have just
+        // joined get traffic.
         if client.random.per_mille(if client.socket.is_none() { 300 } else { 50 }) {
             client.node = client.random.pick(&client.context.endpoints.lock());
             client.socket = None;
@@ -167,7 +168,7 @@ impl Client {
         }
     }
 
-    /// Returns whether the transaction committed.
+    /// Runs one transaction and records its outcome. Returns whether it committed.
     async fn transact(&mut self, kind: Kind) -> bool {
         let number = self.invoke(kind.clone());
         let end = self.attempt(number).await;
@@ -175,7 +176,8 @@ impl Client {
         let (status, reported) = match end {
             End::Committed(tau_commit) => (Status::Committed, Reported::Committed { tau_commit }),
             End::Failed(_) => (Status::Failed, Reported::Refused),
-            // Mutant: treats an unknown outcome as a failure, and retries.
+            // The deliberate bug `RetryUnknown` treats an unknown outcome as a failure, and
+            // retries.
             End::Unknown if is_again => (Status::Failed, Reported::Refused),
             End::Unknown => (Status::Unknown, Reported::Unknown),
         };
@@ -196,7 +198,8 @@ impl Client {
         let completed = record.event();
         let one = &mut record.transactions[number];
         (one.status, one.reported, one.completed) = (status, reported, Some(completed));
-        // Later transactions must see what this one read or wrote, unless it was a historical read.
+        // Record the acknowledgement, so that the checker requires later transactions to see what
+        // this one read or wrote. Historical reads are exempt.
         let is_past = matches!(one.kind, Kind::ReadAll { age } if age > 0);
         if let (Reported::Committed { tau_commit }, false) = (reported, is_past) {
             record
@@ -298,7 +301,8 @@ impl Client {
             (one.seen, one.intents) = (seen, intents);
         }
         if only_reads {
-            // A read-only transaction counts as an acknowledgement of the last commit that it saw.
+            // Report a read-only transaction with the timestamp of the last commit that it saw. The
+            // checkers then require later transactions to see that commit too.
             return End::Committed(last);
         }
         match self.ask(&Request::Commit(request), COMMIT_LIMIT).await {

@@ -7,10 +7,11 @@ use protocol::{ClockReading, Timestamp};
 use runtime::Clock;
 use simulation_core::plan::SECOND;
 
-/// The timestamp at which a run starts.
+/// The timestamp at which a simulation starts.
 pub const START: u64 = 1_000 * SECOND;
 
-/// A clock's error. The world sets it, and it survives restarts of the process.
+/// The error of a simulated machine's clock. The simulator sets it, and it survives restarts of the
+/// process.
 #[derive(Debug)]
 pub struct Skew {
     /// Nanoseconds that the clock is ahead.
@@ -30,7 +31,8 @@ pub struct SimulatedClock {
 }
 
 impl SimulatedClock {
-    /// To be called in the process's runtime.
+    /// Creates the clock. Must be called inside the simulated process's tokio runtime, whose time
+    /// it reads.
     pub fn new(skew: Arc<Skew>, begun: u64) -> SimulatedClock {
         let base = tokio::time::Instant::now();
         SimulatedClock { skew, begun, base, last: AtomicU64::new(0) }

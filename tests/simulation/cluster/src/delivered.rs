@@ -13,14 +13,14 @@ use crate::trace::Trace;
 
 pub type Positions = BTreeMap<JournalId, Position>;
 
-/// A handle to the shared record.
+/// A shared handle to the record of the entries that the journals have delivered on all nodes.
 #[derive(Clone)]
 pub struct Delivered(Arc<Mutex<State>>);
 
 struct State {
     trace: Trace,
     entries: BTreeMap<(JournalId, Position), Arc<JournalEntry>>,
-    /// The last position delivered, by node, incarnation and journal.
+    /// The last position delivered, for each node, start of that node's process, and journal.
     last: BTreeMap<(u64, u64, JournalId), Position>,
     /// Which node led a journal in a term.
     leaders: BTreeMap<(JournalId, u64), u64>,

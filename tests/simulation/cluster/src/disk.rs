@@ -1,5 +1,5 @@
-//! A machine's simulated disk: a storage engine that tracks durability, and WAL files with a broken
-//! fsync.
+//! A machine's simulated disk: a storage engine that tracks which writes are durable, and, as a
+//! deliberate bug, WAL files whose fsync does nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -62,7 +62,7 @@ impl SimulatedEngine {
         SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, pending: Vec::new() })) }
     }
 
-    /// Mutant: removes the first pair of a space.
+    /// Injects a deliberate bug: removes the first key-value pair of `space`.
     pub fn remove_first(&self, space: Space) {
         if let Some((key, _)) = self.pairs(space).first() {
             let mut batch = WriteBatch::new();
@@ -71,7 +71,7 @@ impl SimulatedEngine {
         }
     }
 
-    /// All pairs of a space.
+    /// All key-value pairs in `space`.
     pub fn pairs(&self, space: Space) -> Vec<(Bytes, Bytes)> {
         let view = self.memory.view();
         let mut all = view.range(
@@ -122,7 +122,7 @@ impl KvEngine for SimulatedEngine {
     }
 }
 
-/// Mutant: files whose `sync_data` succeeds without syncing.
+/// A deliberate bug: files whose `sync_data` reports success without syncing.
 pub struct LyingFiles(pub SimulatedFiles);
 
 struct LyingFile(Arc<dyn File>);
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn crash_keeps_persisted_batches_and_a_prefix_of_the_rest() {
+    fn simulated_disk_crash_keeps_persisted_batches_and_a_prefix_of_the_rest() {
         let engine = SimulatedEngine::default();
         let put = |value: u8| {
             let mut batch = WriteBatch::new();

@@ -1,7 +1,8 @@
-//! Decides from the seed which fault injection sites fire and when, and records the marks reached.
+//! Uses the seed to decide which fault injection sites fire and when, and records the coverage
+//! points that are reached.
 //!
-//! Each site is enabled in one run of four, and then fires at a low rate. None fires after the
-//! fault phase.
+//! Each site is enabled in one of four simulations, and then fires at a low rate. No site fires
+//! after the fault phase.
 
 use parking_lot::Mutex;
 use runtime::fault_injection::{self, FaultInjector, Mark, Site};
@@ -53,6 +54,7 @@ pub fn install(plan: &Plan, trace: Trace) {
     let may = plan.mix != "calm";
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
     let injector = SeededInjector { random: Mutex::new(random), on, trace };
-    // Only tests create a second world in one process, and they need no injector.
+    // Ignore the error if an injector is already installed. That happens only in tests that create
+    // a second `World` in one process, and they need no injector.
     let _ = fault_injection::install(Box::new(injector));
 }

@@ -27,7 +27,8 @@ pub(crate) enum Action {
 }
 
 impl World {
-    /// Draws each fault at its rate, once per [`FAULT_INTERVAL`].
+    /// Once per [`FAULT_INTERVAL`], injects each kind of fault with the probability that the plan
+    /// gives it.
     pub(crate) fn inject_faults(&mut self) {
         if !self.now.is_multiple_of(FAULT_INTERVAL) {
             return;
@@ -208,8 +209,8 @@ impl World {
         }
     }
 
-    /// Leaves little or no free space on a random machine's disk. The server's WAL would wait for
-    /// space, but in the simulation the WAL fails and stops.
+    /// Leaves little or no free space on a random machine's disk. A real server's WAL would then
+    /// wait for space, but the simulated node's WAL fails and stops.
     fn fill_disk(&mut self) {
         let index = self.any();
         let spare = self.random.pick(&[0, 4 << 10, 64 << 10]);
@@ -274,8 +275,8 @@ impl World {
         let skew = &self.machines[index].skew;
         skew.offset.store(offset, Ordering::SeqCst);
         let seconds = (self.plan.storm / SECOND + 1) as i64;
-        // The highest drift, in parts per million, that stays within a tenth of the bound until
-        // long after the fault phase.
+        // The largest drift, in parts per million, that keeps the added clock error within a tenth
+        // of the error bound until long after the fault phase.
         let most = (bound as i64 / 10 / (seconds + 100) / 1_000).max(0);
         let drift =
             if most == 0 { 0 } else { self.random.below(2 * most as u64 + 1) as i64 - most };

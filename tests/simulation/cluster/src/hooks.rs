@@ -1,4 +1,5 @@
-//! Observes a node for the checkers, shrinks its limits, and injects the plan's mutant.
+//! Hooks into a simulated node that record its activity for the checkers, shrink its limits, and
+//! inject the plan's deliberate bug, if any.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +76,8 @@ impl Hooks for Setup {
     }
 }
 
-/// Mutant: invents the closed timestamps of the journals from `first` on.
+/// A deliberate bug: for the journals from `first` on, reports timestamps as closed without asking
+/// their adjudicators.
 struct IgnoredJournals {
     first: JournalId,
     adjudicators: Arc<dyn TimestampCloser>,
@@ -109,7 +111,8 @@ impl JournalSink for RecordingSink {
         let Setup { node, incarnation, delivered, .. } = &self.setup;
         delivered.take(*node, *incarnation, journal, &entries);
         if self.setup.plan.is(Mutant::SkipAfterRestart) && *incarnation > 1 && entries.len() > 1 {
-            // Mutant: the second entry of a replay is replaced by an empty one.
+            // Inject the deliberate bug: after a restart, lose the second delivered entry by
+            // replacing it with one that has no effect.
             entries[1].1 = Arc::new(JournalEntry::Ceiling(Timestamp::ZERO));
         }
         if self.setup.plan.is(Mutant::ApplyAgain) && *incarnation > 1 {
@@ -119,8 +122,8 @@ impl JournalSink for RecordingSink {
     }
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
-        // No run is large enough to reach the real backlog limit. So a third of the runs apply back
-        // pressure to the journals at a tiny backlog.
+        // No simulation is large enough to reach the crossbar's real backlog limit. To cover back
+        // pressure anyway, a third of the seeds apply it at a tiny backlog.
         let is_slow =
             self.setup.plan.seed % 3 == 1 && self.crossbar.backlog_bytes() > SMALL_BACKLOG_BYTES;
         if !is_slow {
@@ -139,7 +142,7 @@ impl JournalSink for RecordingSink {
     }
 }
 
-/// Mutant: the deltas of the first entry are applied twice.
+/// Injects a deliberate bug: the deltas of the first entry are applied twice.
 fn apply_again(entries: &mut [(Position, Arc<JournalEntry>)]) {
     let Some((_, entry)) = entries.first_mut() else { return };
     if let JournalEntry::Transactions(all) = &**entry {

@@ -1,4 +1,5 @@
-//! Runs campaigns, replays seeds, compares double runs, and writes the table of mutants.
+//! The cluster simulator's command line. It runs a range of seeds, replays one seed, runs seeds
+//! twice to check determinism, or reports which checkers detect each deliberate bug.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
 
 use std::process::ExitCode;

@@ -25,7 +25,7 @@ use crate::trace::{Trace, mix};
 /// The most bytes in flight or unread in one direction.
 const WINDOW: usize = 256 << 10;
 const SEGMENT: usize = 64 << 10;
-/// Connections that wait to be accepted.
+/// The limit on connections that wait for a listener to accept them.
 const BACKLOG: usize = 64;
 
 /// A node's listening ports.
@@ -53,7 +53,7 @@ struct State {
     trace: Trace,
     /// The maximum normal delay.
     delay: u64,
-    /// The segments lost per thousand.
+    /// How many of every thousand TCP segments are lost.
     loss: u64,
     links: BTreeMap<(u64, u64), Link>,
     pipes: BTreeMap<u64, Pipe>,
@@ -91,7 +91,7 @@ struct Pipe {
     ended: bool,
     /// The connection was reset, for both endpoints.
     reset: bool,
-    /// One endpoint has lost power. Nothing arrives, and the other is not notified.
+    /// Whether one side has lost power. No data arrives, and the other side is not notified.
     silent: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -166,8 +166,8 @@ impl State {
         wakers
     }
 
-    /// Completes a connection attempt. If the caller is no longer waiting, returns the result,
-    /// which must be dropped after the network's lock is released.
+    /// Completes a connection attempt. If the dialing task is no longer waiting, returns the
+    /// undelivered result. The caller must release the network's lock before it drops that result.
     fn connect(
         net: &Net,
         state: &mut State,
@@ -442,7 +442,7 @@ impl Drop for Socket {
     }
 }
 
-/// A node's sockets towards other nodes; their addresses are their numbers.
+/// The simulated sockets with which a node connects to other nodes. A node's address is its number.
 pub struct NodeSockets {
     pub net: Net,
     pub node: u64,

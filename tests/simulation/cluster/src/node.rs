@@ -41,7 +41,8 @@ pub struct Setup {
     pub files: SimulatedFiles,
     pub directory: Arc<Mutex<DataDirectory>>,
     pub skew: Arc<Skew>,
-    /// True time since the run began.
+    /// The true simulated time at which this process started, counted from the start of the
+    /// simulation.
     pub begun: u64,
     pub disk_latency: DiskLatency,
     pub delivered: Delivered,
@@ -49,7 +50,7 @@ pub struct Setup {
     pub trace: Trace,
 }
 
-/// A node whose roles are open.
+/// A simulated node whose components (journals, adjudicators, storage) have started.
 pub struct Node {
     pub number: u64,
     pub member: Arc<Member>,
@@ -74,7 +75,8 @@ impl From<NodeError> for Exit {
     }
 }
 
-/// A tiny row cache, so that every run loads, invalidates and evicts spans.
+/// Options for a tiny row cache, so that every simulation loads, invalidates and evicts cached key
+/// ranges.
 fn small_row_cache() -> RowCacheOptions {
     RowCacheOptions {
         bytes: 8 << 10,
@@ -87,7 +89,8 @@ fn small_row_cache() -> RowCacheOptions {
     }
 }
 
-/// Runs the process. `opened` is set once the roles are open.
+/// Runs a simulated node's process until it exits. Stores the node in `opened` once its components
+/// have started.
 pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
     let setup = Arc::new(setup);
     let services = Services::default();
@@ -115,7 +118,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
 
 fn describe(setup: &Setup) -> JoinRequest {
     let (role, share) = setup.plan.roles[setup.node as usize - 1];
-    // In half of the runs, nodes choose their own ids, as nodes with certificates do.
+    // In half of the simulations, nodes choose their own ids, as real nodes with certificates do.
     let certified = setup.plan.seed.is_multiple_of(2).then_some(setup.node as u32);
     let assigned = setup.directory.lock().identity.as_ref().map(|identity| identity.node_id);
     JoinRequest {
@@ -124,7 +127,8 @@ fn describe(setup: &Setup) -> JoinRequest {
         secure: false,
         node: assigned.or(certified),
         node_addr: setup.node.to_string(),
-        // Other clusters contact only nodes that have an SQL address.
+        // Advertise an SQL address only when simulating standbys, because other clusters contact
+        // only nodes that have one.
         sql_addr: if setup.plan.has_standbys { setup.node.to_string() } else { String::new() },
         http_addr: String::new(),
         locality: Locality { region: String::new(), zone: (setup.node % ZONES).to_string() },
@@ -135,7 +139,7 @@ fn describe(setup: &Setup) -> JoinRequest {
     }
 }
 
-/// `None` if the node has already joined.
+/// Asks the cluster to admit this node. Returns `None` if the node has already joined.
 async fn request_admission(
     setup: &Setup,
     sockets: &Arc<dyn Sockets>,
@@ -164,8 +168,8 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     );
     let network = Network::start_over(config, sockets, services.clone());
     if setup.plan.seed % 4 >= 2 {
-        // Half of the runs disable relaying through other nodes. Relays hide partial partitions,
-        // and the protocol must survive those too.
+        // In half of the simulations, disable relaying through other nodes. Relaying hides partial
+        // network partitions, and the protocol must survive those too.
         network.relay_when(|| false);
     }
     let platform: Arc<dyn Platform> = setup.clone();

@@ -22,10 +22,12 @@ use crate::plan::Plan;
 use crate::world::{Provision, World};
 use crate::{repair, sick_leader};
 
-/// An outage ends after this long even if the log has not been trimmed past the node.
+/// A node that the simulated operator has stopped is restarted after this long, even if the other
+/// nodes have not yet trimmed log entries that it needs.
 const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
-/// How many positions past a stopped node the log must be trimmed to leave that node behind. The
-/// margin is needed because logs are trimmed less precisely than requested.
+/// How many journal positions beyond a stopped node's own the log must be trimmed, to be sure that
+/// the node can no longer catch up from the log. The margin is needed because logs are trimmed less
+/// precisely than requested.
 const TRIM_MARGIN: u64 = 12;
 
 /// One entry of a plan's script. The numbers identify machines, counting from 1.
@@ -36,7 +38,8 @@ pub enum Operation {
     Join(Vec<usize>),
     /// One of these machines is drained and undrained.
     Drain(Vec<usize>),
-    /// One of these machines is decommissioned. In half of the runs, it is destroyed first.
+    /// One of these machines is decommissioned. In half of the simulations, the machine is
+    /// destroyed first.
     Remove(Vec<usize>),
     /// One of these machines stays down until the others have trimmed entries that it needs.
     Outage(Vec<usize>),
@@ -44,7 +47,8 @@ pub enum Operation {
     LoseHalf,
     /// A voter is destroyed, and the cluster repairs itself without a command.
     LoseVoter,
-    /// A zone stays down until the cluster has repaired itself, and returns. No command is given.
+    /// A zone stays down until the cluster has repaired itself, and then comes back. The operator
+    /// gives no command.
     ZoneOutage,
     /// The disk of the first journal's leader is full for a while, and the node must step down.
     SickLeader,
@@ -84,8 +88,8 @@ impl Operation {
                         Step::Mark("membership: decommissioned: live node"),
                     ];
                 }
-                // Settle first: the cluster survives the loss of a node only once each journal has
-                // all its voters.
+                // Before destroying the node, wait until each journal has all its voters. Only then
+                // can the cluster survive the loss of a node.
                 vec![
                     Step::Settle,
                     Step::Destroy(index),
@@ -116,8 +120,9 @@ impl Operation {
                 vec![
                     Step::AwaitRepair,
                     Step::SetZone(zone, Provision::Off),
-                    // Keep the zone down for longer than the repair delay. If no node can replace
-                    // its voters, `AwaitRepair` alone would return at once.
+                    // Keep the zone down for longer than the repair delay. This wait is needed
+                    // because `AwaitRepair` returns at once if no other node can replace the zone's
+                    // voters.
                     Step::Wait(plan.repair_after * 3 / 2),
                     Step::AwaitRepair,
                     Step::SetZone(zone, Provision::InService),
@@ -147,10 +152,11 @@ enum Step {
     SetVoters,
     /// Waits until all nodes are ready and agree on the expected members and voter count.
     Settle,
-    /// Like `Settle`, but also waits until as many running nodes vote as possible, with the best
-    /// spread over zones.
+    /// Like `Settle`, but also waits until the journals have as many running voters as possible,
+    /// spread over the zones as evenly as possible.
     AwaitRepair,
-    /// Waits until the cluster has been repaired, with the same voters, for twice the repair delay.
+    /// Waits until the cluster is repaired and its voters have stayed the same for twice the repair
+    /// delay.
     AwaitFixedPoint,
     DestroyVoter,
     FillLeader,
@@ -288,8 +294,8 @@ impl Progress {
             }
             Step::Recover(ref lost) => {
                 let lost: Vec<u32> = lost.iter().map(|index| world.machines[*index].id()).collect();
-                // A survivor that restarts forgets the command, so it is repeated until the nodes
-                // are decommissioned.
+                // Repeat the command until the lost nodes are decommissioned, because a surviving
+                // node forgets the command if it restarts.
                 self.is_accepted = false;
                 self.submit(world, Command::Recover { lost: lost.clone() });
                 lost.iter().all(|node| is_decommissioned(world, *node))

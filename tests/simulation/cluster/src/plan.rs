@@ -1,4 +1,4 @@
-//! Derives a run's cluster size, fault rates and limits from its seed and a mix of faults
+//! Derives a simulation's cluster size, fault rates and limits from its seed and a fault mix
 //! (`tests/simulation/plans/*.toml`).
 
 use adjudicator::{Config, Mutation};
@@ -11,7 +11,8 @@ use simulation_core::request::Omission;
 
 use crate::operator::Operation;
 
-/// The built-in mixes. Without a named mix, consecutive seeds cycle through them.
+/// The built-in fault mixes, by name. Unless `--plan` selects one, consecutive seeds cycle through
+/// them.
 pub const MIXES: [(&str, &str); 13] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
@@ -28,31 +29,36 @@ pub const MIXES: [(&str, &str); 13] = [
     ("zones", include_str!("../../plans/zones.toml")),
 ];
 
-/// The mix for standby clusters. It is not in [`MIXES`], because it has its own checks.
+/// The fault mix for simulations of standby clusters. It is not in [`MIXES`], because those
+/// simulations have their own checks.
 const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
-/// The mix in which a leader's disk fills up. It is not in [`MIXES`], because it injects no other
-/// faults.
+/// The fault mix in which a leader's disk fills up. It is not in [`MIXES`], because it injects no
+/// other faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 
 /// An inclusive range from which the seed draws a value.
 type Range = [u64; 2];
 
-/// A mix of faults. A rate is the probability per ten milliseconds, in thousandths.
+/// The kinds and rates of faults for a simulation, as read from a plan file. A rate is the
+/// probability of the fault per ten milliseconds, in thousandths.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
     /// Nodes that form the cluster before the faults begin.
     pub nodes: Range,
-    /// By machine: `full` (the default), `witness`, `gateway`, or a storage shard such as `1/2`.
+    /// The role of each machine: `full` (the default), `witness`, `gateway`, or a storage shard
+    /// such as `1/2`.
     pub roles: Vec<String>,
-    /// Voters per journal; the seed picks one. By default as many as the initial nodes allow.
+    /// The possible numbers of voters per journal, from which the seed picks one. By default, as
+    /// many as the initial nodes allow.
     pub voters: Vec<u32>,
     pub repair_after_ms: u64,
     /// The operator's actions during the fault phase. With a script, the phase ends as soon as the
     /// script is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
-    /// The time step during the faults: 1, 2, 5 or 10. Longer steps make a run cheaper.
+    /// The step of simulated time during the fault phase: 1, 2, 5 or 10 ms. Longer steps make the
+    /// simulation faster.
     pub tick_ms: u64,
     pub longest_fault_ms: u64,
     pub shards: Range,
@@ -60,37 +66,39 @@ pub struct Mix {
     pub storm_seconds: Range,
     /// The maximum normal network delay.
     pub delay_ms: Range,
-    /// The segments lost per thousand.
+    /// How many of every thousand TCP segments are lost.
     pub loss: Range,
     /// The maximum normal latency of a WAL write.
     pub sync_ms: Range,
     pub clock_bound_ms: Range,
-    /// Process kills. The machine keeps its unsynced writes.
+    /// The rate of process kills. The machine keeps running, so its unsynced writes survive.
     pub kills: Range,
-    /// Power losses. Unsynced writes are lost, torn or reordered.
+    /// The rate of power losses, in which unsynced writes are lost, torn or reordered.
     pub power_losses: Range,
-    /// Power losses that strike in the middle of a disk write, a few writes after the fault is
-    /// drawn.
+    /// The rate of power losses in the middle of a disk write. Each one happens a few writes after
+    /// the fault is injected.
     pub torn_writes: Range,
     pub all_lose_power: Range,
     pub pauses: Range,
     pub failing_syncs: Range,
     pub slow_disks: Range,
-    /// Cuts of one direction between two nodes.
+    /// The rate of faults that cut the link between two nodes in one direction.
     pub one_way_cuts: Range,
-    /// Cuts between one node and all others.
+    /// The rate of faults that cut one node off from all others.
     pub isolations: Range,
-    /// Each node reaches its two neighbours only (of three: one pair is cut).
+    /// The rate of partitions in which each node reaches only its two neighbours in a ring. With
+    /// three nodes, one link is cut instead.
     pub rings: Range,
-    /// Nodes are cut off one after the other and healed in another order.
+    /// The rate of faults that cut nodes off one after the other and reconnect them in another
+    /// order.
     pub swizzles: Range,
-    /// Disks that are full for a while.
+    /// The rate of faults that fill a disk for a while.
     pub full_disks: Range,
     pub slow_links: Range,
     pub resets: Range,
     pub leader_moves: Range,
     pub clock_steps: Range,
-    /// The seeds per thousand in which clocks exceed their error bound.
+    /// In how many of every thousand seeds the clocks exceed their error bound.
     pub clocks_beyond: u64,
     /// Each node is a cluster of its own, and all but the first are standbys.
     pub standbys: bool,
@@ -140,7 +148,7 @@ impl Default for Mix {
 /// A deliberate bug, which the checkers must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A rule of the adjudicator is left out.
+    /// The adjudicator skips one of its protocol rules.
     Adjudicator(Mutation),
     /// A transaction uses the local watermark as its snapshot.
     LocalSnapshot,
@@ -166,7 +174,7 @@ pub enum Mutant {
     Membership(membership::hooks::Mutation),
 }
 
-/// The mutants that campaigns run, each with its description.
+/// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
 /// Three mutants are left to the core simulator and the model checker. This simulator does not
 /// detect two of them within a few hundred seeds: a lost commit decision that counts as an abort,
@@ -233,7 +241,7 @@ pub struct Rates {
     pub clock_steps: u64,
 }
 
-/// The fixed parameters of one run.
+/// The fixed parameters of one simulation.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -243,7 +251,7 @@ pub struct Plan {
     pub node_count: u64,
     pub initial_nodes: u64,
     pub roles: Vec<(Role, StorageShard)>,
-    /// `--journal-replicas`.
+    /// The number of voters of each journal, as set by `--journal-replicas`.
     pub voters: u32,
     pub repair_after: u64,
     pub script: Vec<Operation>,
@@ -263,7 +271,8 @@ pub struct Plan {
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
-    /// Storage's retention of superseded versions. Historical reads go back half a second.
+    /// How long storage keeps superseded row versions. The clients' historical reads go back half a
+    /// second.
     pub retention: u64,
     pub config: Config,
 }
@@ -276,7 +285,9 @@ fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
 }
 
 impl Plan {
-    /// Draws a plan from a named mix or a file. Without either, the seed selects a built-in mix.
+    /// Chooses a simulation's parameters from `seed`, within the ranges of a fault mix. `mix` is
+    /// the name of a built-in mix or the path of a file. Without it, the seed selects a built-in
+    /// mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(matches!(mutant, Some(Mutant::Replication(_))).then_some(STANDBYS.0));
         let (name, text) = match mix {
@@ -345,8 +356,8 @@ impl Plan {
             5 => 5,
             _ => 6,
         };
-        // A mix with a journal retention limit needs small WAL segments, because the limit applies
-        // to whole segments.
+        // If the fault mix limits journal retention, use small WAL segments, because the log is
+        // trimmed only in whole segments.
         let segment_kib: &[u64] =
             if mix.journal_retention_bytes.is_some() { &[16] } else { &[32, 64, 256] };
         let stride = random.pick(&[100, 300, 1_000]) * MILLI;
@@ -392,7 +403,7 @@ impl Plan {
         })
     }
 
-    /// The part that the mutant omits from commit requests, if any.
+    /// The part that the plan's deliberate bug leaves out of commit requests, if any.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),
@@ -420,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mix_yields_valid_plans() {
+    fn every_fault_mix_yields_valid_simulation_parameters() {
         for (name, _) in MIXES {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");

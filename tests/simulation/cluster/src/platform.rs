@@ -82,7 +82,7 @@ impl Platform for Setup {
         Ok(())
     }
 
-    /// Always true, so that the WAL itself runs into a full disk.
+    /// Always reports free space, so that it is the WAL's own write that hits a full disk.
     fn has_space(&self, _bytes: u64, _now_ms: u64) -> bool {
         true
     }
@@ -96,7 +96,7 @@ impl Platform for Setup {
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        // The delay lets a crash fall between two steps.
+        // Delay the work, so that a simulated crash can happen between two pieces of blocking work.
         let delay = (self.disk_latency.0)();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
@@ -138,6 +138,6 @@ impl Platform for Setup {
         Ok(())
     }
 
-    /// The tasks end with the process's runtime.
+    /// Does nothing: the worker tasks end when the simulated process's runtime is dropped.
     fn stop_workers(&self, _timeout: Duration) {}
 }

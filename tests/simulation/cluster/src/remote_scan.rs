@@ -1,8 +1,8 @@
-//! Runs a gateway's blocking scatter-gather scan on the simulator's single thread.
+//! Runs a gateway node's blocking scan of several storage nodes on the simulator's single thread.
 //!
-//! The scan runs against recorded responses. When it needs one that is missing, the attempt is
-//! discarded, the request goes over the simulated network, and the scan starts again. The last
-//! attempt sees what a blocking scan would have seen.
+//! The scan runs against recorded responses. When it needs a response that is not recorded yet, the
+//! scan is abandoned, the request goes over the simulated network, and the scan starts again. The
+//! last pass sees what a blocking scan would have seen.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

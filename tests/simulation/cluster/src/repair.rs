@@ -1,4 +1,5 @@
-//! Destroys voters and zones without telling the cluster, and checks how it repairs itself.
+//! Destroys voters or whole zones without any operator command, and checks that the cluster repairs
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,8 +40,9 @@ pub fn set_zone(world: &mut World, zone: u64, provision: Provision) {
     }
 }
 
-/// The voters of each journal, once repair is complete: all running nodes agree on the voters, and
-/// no other set of running nodes would be larger or better spread over the zones.
+/// The voters of each journal, or `None` until the cluster has repaired itself. Repair is complete
+/// when all running nodes agree on the voters, and no other choice of running nodes would give more
+/// voters or a better spread over the zones.
 pub fn repaired_voters(world: &World) -> Option<Vec<BTreeSet<u64>>> {
     let may_vote =
         world.nodes().filter(|node| world.plan.roles[node.number as usize - 1].0.votes());
@@ -58,8 +60,9 @@ pub fn repaired_voters(world: &World) -> Option<Vec<BTreeSet<u64>>> {
     (views.all(|view| view == first) && first.iter().all(is_best)).then_some(first)
 }
 
-/// Reports a violation if the journal has too few voters. Repair must never lower their number,
-/// even for a single membership change. `status` must come from the journal's leader.
+/// Reports a violation if the journal has too few voters. Automatic repair must never lower the
+/// number of voters, not even between two membership changes. `status` must come from the journal's
+/// leader.
 pub fn check_voters(world: &World, journal: JournalId, status: &GroupStatus) {
     let (voters, least) = (voters(status), world.least_voters);
     if voters.len() < least {

@@ -1,8 +1,8 @@
 //! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
-//! It follows the query processor's rules. A transaction begins once local storage has reached the
-//! clock's upper bound and the snapshot's last commit is certainly in the past. A commit is
-//! acknowledged once it is visible locally.
+//! This module follows the query processor's rules. A transaction begins once local storage has
+//! reached the clock's upper bound and the snapshot's last commit is certainly in the past. A
+//! commit is acknowledged once it is visible locally.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::plan::Mutant;
 use crate::remote_scan;
 use crate::world::INITIAL_COMMIT;
 
-/// The same as in the query processor.
+/// The time limit for a snapshot to become readable. The real query processor uses the same value.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The rows fetched from storage at once.
 const PAGE_ROWS: usize = 8;
@@ -126,7 +126,8 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
         .latest
         .max(node.member.pusher().reader_begins())
         .max(INITIAL_COMMIT);
-    // A lone node skips commit wait, so its snapshots must include everything that it has applied.
+    // A single-node cluster skips commit wait, so its snapshots must include everything that it has
+    // applied.
     let is_alone = !node.member.membership().is_multi_node();
     let least = if is_alone { least.max(storage.watermark()) } else { least };
     if storage.watermark() >= least {
@@ -159,7 +160,7 @@ async fn scan(
     last: &Bytes,
 ) -> Result<Response, String> {
     let tau = open.as_ref().ok_or("there is no transaction")?.tau;
-    // The next key after the last.
+    // The scan's end is exclusive, so use the smallest key that is greater than `last`.
     let mut end = last.to_vec();
     end.push(0);
     let request = ScanRequest {
@@ -185,7 +186,7 @@ fn read_rows(
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, PAGE_ROWS).map_err(|error| error.to_string())? {
         if node.plan.is(Mutant::SkipAtPage) && rows.len() >= PAGE_ROWS {
-            // Mutant: the last row of each page is lost.
+            // Inject the deliberate bug: lose the last row of each page.
             rows.pop();
         }
     }

@@ -1,4 +1,4 @@
-//! Takes the free space of a leader's disk away, and checks that the node stops leading.
+//! Simulates a full disk on a journal's leader, and checks that the node gives up its leadership.
 
 use simulation_core::plan::SECOND;
 
@@ -6,8 +6,9 @@ use crate::operator::statuses;
 use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
-/// How long the leader's disk stays full. It is longer than `STEP_DOWN_LIMIT` plus the delay after
-/// which leaders move back to one node.
+/// How long the leader's disk stays full. This is longer than `STEP_DOWN_LIMIT` plus the delay
+/// after which the cluster moves leaders back to one node, so the test would notice if leadership
+/// returned.
 const SICKNESS: u64 = 9 * SECOND;
 
 /// Makes the disk of the first journal's leader report that it is full. Returns `false` if that
@@ -19,7 +20,8 @@ pub fn begin(world: &World) -> bool {
     true
 }
 
-/// Checks the leaders, `elapsed` after the disk became full. Returns whether the fault is over.
+/// Checks that nodes with a full disk have given up their leadership. `elapsed` is the time since
+/// the disk became full. Returns whether the fault is over.
 pub fn watch(world: &World, elapsed: u64) -> bool {
     for machine in world.machines.iter().filter(|one| one.directory.lock().is_below_reserve) {
         let sick = u64::from(machine.id());

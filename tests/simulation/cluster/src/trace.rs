@@ -1,5 +1,5 @@
-//! A run's event log. Its digest identifies the run, and its marks count the events that measure
-//! coverage.
+//! A simulation's event log. A hash of the log shows whether two simulations were identical. The
+//! log also counts the coverage points (marks) that were reached.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -50,12 +50,14 @@ impl Trace {
         }
     }
 
-    /// Counts an event that campaigns are expected to reach.
+    /// Records that the coverage point `name` was reached. A batch of simulations is expected to
+    /// reach every coverage point.
     pub fn mark(&self, name: &'static str) {
         *self.0.lock().marks.entry(name).or_default() += 1;
     }
 
-    /// Like [`Trace::mark`], but counts only while faults are being injected.
+    /// Counts the coverage point `name` like [`Trace::mark`], but only while faults are being
+    /// injected.
     pub fn mark_under_faults(&self, name: &'static str) {
         if self.is_fault_phase() {
             self.mark(name);
@@ -75,7 +77,7 @@ impl Trace {
     pub fn fault(&self, what: String) {
         self.line(format_args!("FAULT {what}"));
         let state = &mut *self.0.lock();
-        // One bug may cause many violations at once.
+        // Keep only the first violations, because one bug may cause many at once.
         if state.faults.len() < 50 {
             state.faults.push(what);
         }
@@ -98,7 +100,7 @@ impl Trace {
     }
 }
 
-/// FNV-1a.
+/// Mixes `bytes` into `digest` with the FNV-1a hash function.
 pub fn mix(digest: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(digest, |digest, byte| {
         (digest ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3)

@@ -1,4 +1,5 @@
-//! Runs a plan and passes the recorded history to the checkers.
+//! Simulates the cluster with one plan's parameters, and passes the recorded history to the
+//! checkers.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use storage::Storage;
 use crate::plan::Plan;
 use crate::world::{INITIAL_COMMIT, World};
 
-/// The result of a run.
+/// The result of simulating one seed.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub seed: u64,
@@ -27,8 +28,8 @@ pub struct Outcome {
     pub skews: u64,
 }
 
-/// Runs a plan and checks the result. Call it once per process: static state in libraries would
-/// make a second run nondeterministic.
+/// Simulates the cluster with `plan` and checks the result. Call it only once per process, because
+/// static state in libraries would make a second simulation nondeterministic.
 pub fn run(plan: Plan, print: bool) -> Outcome {
     crate::entropy::seed(plan.seed);
     let (seed, mix, strong) = (plan.seed, plan.mix.clone(), !plan.clocks_beyond);

@@ -45,7 +45,7 @@ use crate::plan::Plan;
 use crate::platform::DataDirectory;
 use crate::trace::Trace;
 
-/// The time step before the clients start and after they finish.
+/// The step by which simulated time advances before the clients start and after they finish.
 const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
 /// An idle cluster must trim its logs within this time.
@@ -64,7 +64,8 @@ struct Running {
     failed: Arc<OnceLock<Exit>>,
 }
 
-/// Whether the operator wants a machine to run. One in service is restarted after every fault.
+/// Whether the simulated operator wants a machine to run. A machine that is `InService` is
+/// restarted after every fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Provision {
     Off,
@@ -107,7 +108,8 @@ impl Machine {
         self.directory.lock().identity.as_ref().expect("the node has joined").node_id
     }
 
-    /// Starts a task in the process, if its node is open.
+    /// Spawns a task in the machine's process. Returns `None` if the node is down or has not
+    /// finished starting.
     pub fn spawn<F>(&self, task: impl FnOnce(Arc<Node>) -> F) -> Option<JoinHandle<F::Output>>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -117,7 +119,7 @@ impl Machine {
     }
 }
 
-/// The state of one run.
+/// The state of one simulation.
 pub struct World {
     pub(crate) plan: Arc<Plan>,
     pub(crate) random: Random,
@@ -161,7 +163,8 @@ impl Running {
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// Advances the clock over a pause of the process.
+    /// Advances the process's clock to `now`, skipping the time during which the process was
+    /// paused.
     fn jump_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async {
@@ -194,7 +197,8 @@ fn initial_rows() -> Delivery {
 /// The commit timestamp of the initial rows.
 pub const INITIAL_COMMIT: Timestamp = Timestamp(START - SECOND);
 
-/// The first node initializes the cluster. All others get the initial rows by joining.
+/// Builds the data directory of the first node, with the initial rows. All other nodes get these
+/// rows when they join.
 fn first_directory(plan: &Plan) -> DataDirectory {
     let engine = SimulatedEngine::default();
     let storage = Storage::open(Arc::new(engine.clone()), StorageOptions::default());
@@ -240,7 +244,7 @@ impl World {
         let trace = Trace::new(print);
         let panics: Arc<Mutex<Vec<String>>> = Arc::default();
         let recorded = panics.clone();
-        // Otherwise tokio would swallow a panic in a task.
+        // Record panics in a hook, because tokio would otherwise swallow a panic in a task.
         std::panic::set_hook(Box::new(move |panic| {
             eprintln!("{panic}");
             recorded.lock().push(panic.to_string());
@@ -303,7 +307,7 @@ impl World {
         self.check_replicas(&committed);
     }
 
-    /// Returns the flag that tells the clients to finish.
+    /// Starts the simulated clients. Returns the flag that tells them to finish.
     fn start_clients(&self) -> Arc<AtomicBool> {
         let context = Context {
             plan: self.plan.clone(),
@@ -319,7 +323,8 @@ impl World {
         context.is_finishing
     }
 
-    /// Returns `false` if the operator is still waiting after `nanos`.
+    /// Advances the simulation until the simulated operator has finished its script. Returns
+    /// `false` if it has not finished after `nanos`.
     fn operate(&mut self, operator: &mut Operator, nanos: u64) -> bool {
         let end = self.now + nanos;
         while self.trace.faults().is_empty() && !operator.poll(self) {
@@ -347,8 +352,8 @@ impl World {
 
     /// Requires every node to trim its log up to `committed` and to catch up with the others.
     fn check_replicas(&mut self, committed: &Positions) {
-        // This counts as a read on every node, so each keeps receiving closed timestamps during the
-        // ticks below.
+        // Catching up counts as a read on every node, so each node keeps receiving closed
+        // timestamps while the simulation advances below.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
@@ -366,8 +371,9 @@ impl World {
                     })
             },
         );
-        // Catch up again and pin the snapshot at once, because a slow disk may stay busy for longer
-        // than the retention period.
+        // Let the replicas catch up again, and pin that snapshot immediately. Without the pin,
+        // garbage collection could remove the snapshot while a replica with a slow disk is still
+        // catching up.
         let present = self.catch_up_replicas();
         self.pins =
             self.storages().iter().map(|(_, storage)| storage.pin_snapshot(present)).collect();
@@ -384,15 +390,16 @@ impl World {
         }
     }
 
-    /// Makes all replicas wait for a common timestamp, and returns it: the present or the highest
-    /// watermark.
+    /// Makes the storage of every running node catch up to one timestamp, and returns that
+    /// timestamp. It is the current time or the highest watermark, whichever is later.
     fn catch_up_replicas(&self) -> Timestamp {
         let running = self.machines.iter().filter_map(|machine| {
             let running = machine.running.as_ref()?;
             Some((&running.runtime, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
-        // The most advanced replica must wait too, or the others may move far ahead of it.
+        // The replica with the highest watermark must keep catching up too, or the other replicas
+        // may move far ahead of it.
         let now = Timestamp(START + self.now);
         let furthest =
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);
@@ -413,12 +420,12 @@ impl World {
         self.machines.iter().filter(|machine| machine.provision == Provision::InService)
     }
 
-    /// The nodes that are open.
+    /// The nodes that have finished starting.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.machines.iter().filter_map(Machine::opened)
     }
 
-    /// Each open node's storage.
+    /// The number and the storage of each node that has finished starting.
     pub fn storages(&self) -> Vec<(u64, Arc<Storage>)> {
         self.nodes().map(|node| (node.number, node.member.storage().clone())).collect()
     }
@@ -640,7 +647,7 @@ impl World {
             let machine = &self.machines[index];
             machine.sync.store(self.plan.sync, Ordering::SeqCst);
             if machine.has_disk_fault {
-                // An injected disk fault may still be pending, and a power loss clears it.
+                // Cut the power to clear any injected disk fault that has not taken effect yet.
                 self.lose_power(index);
             }
             self.resume(index);

@@ -1,4 +1,5 @@
-//! Short campaigns over all mixes of faults, mutant detection, and determinism.
+//! Runs a few seeds of every fault mix, checks that deliberate bugs are detected, and checks that a
+//! seed is deterministic.
 
 use std::path::PathBuf;
 
@@ -37,7 +38,8 @@ fn mutant(name: &str) -> Option<usize> {
 fn cluster_upholds_properties_under_every_fault_mix() {
     let mut done = assert_passes(&options(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
-    // Only about a third of this plan's seeds finish a resync before the faults stop.
+    // Try further seeds of the `resync` fault mix until one completes a resync. Only about a third
+    // of them do so before the faults stop.
     for first in 0..16 {
         if !done.marks.contains_key("membership: resynced") {
             let resync = CampaignOptions { first, plan: Some("resync".to_owned()), ..options(1) };
@@ -65,7 +67,7 @@ fn witness_that_blocks_log_trimming_is_detected() {
 }
 
 #[test]
-fn repair_that_removes_the_voter_first_is_detected() {
+fn simulator_detects_a_repair_that_removes_a_voter_before_adding_one() {
     let correct = CampaignOptions { plan: Some("repair".to_owned()), ..options(1) };
     assert_passes(&correct);
     let name = "a silent voter is removed before its replacement is added";
@@ -92,16 +94,16 @@ fn standby_has_a_prefix_of_history_or_reports_an_error() {
 }
 
 #[test]
-fn standby_that_compares_only_positions_is_detected() {
+fn simulator_detects_a_standby_that_checks_divergence_by_position_only() {
     let mutant = mutant("a standby continues wherever the journals reach its position");
     let failed = campaign(&CampaignOptions { mutant, ..options(24) }, |_| {}).failed;
     assert!(failed.iter().any(|run| run.faults[0].starts_with("History")), "{failed:#?}");
 }
 
-/// A sample of the mutants of `cargo xtask sim --cluster --mutants`, each with a limit on the
-/// seeds.
+/// Checks a sample of the deliberate bugs that `cargo xtask sim --cluster --mutants` injects. Each
+/// must be detected within a limited number of seeds.
 #[test]
-fn sampled_mutants_are_detected() {
+fn cluster_simulator_detects_a_sample_of_injected_bugs() {
     let wanted = [
         "written keys are not checked",
         "replicas do not wait for the last journal",
@@ -117,7 +119,7 @@ fn sampled_mutants_are_detected() {
 }
 
 #[test]
-fn runs_are_deterministic() {
+fn cluster_simulation_is_deterministic_per_seed() {
     for seed in [2, 5, 8, 9] {
         let (one, other) = (run_in_child(&options(1), seed), run_in_child(&options(1), seed));
         assert!(one.lines > 1_000, "{one:?}");
@@ -125,32 +127,35 @@ fn runs_are_deterministic() {
     }
 }
 
-/// Seeds that have exposed bugs, each with the bug that it found. Changes to the simulator alter a
-/// seed's run, so a seed may no longer reproduce its scenario.
+/// Seeds that have exposed bugs, each with a comment on the bug. A change to the simulator alters
+/// the events that a seed produces, so a seed may no longer reproduce its original scenario.
 #[test]
-fn regression_seeds_pass() {
+fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
     let seeds = [
-        // Livelocks: a leader without a quorum rejected appends and was retried without delay, and
-        // the crossbar immediately retried a rejected request for a closed timestamp.
+        // These seeds exposed two livelocks. A leader without a quorum rejected appends, which were
+        // retried without delay; and the crossbar immediately retried a rejected request for a
+        // closed timestamp.
         1, 3, 4, 5,
-        // A committed transaction was reported as rejected. An adjudicator rejected a duplicate
-        // while not leading, later became leader and trusted that outcome, although the previous
-        // leader had committed the original.
+        // This seed exposed a bug: a committed transaction was reported as rejected. An adjudicator
+        // rejected a duplicate request while it was not the leader. It later became leader and
+        // trusted that outcome, although the previous leader had committed the original request.
         31,
-        // An injected fsync failure took effect only after a restart. Also, the replicas were
-        // compared at a timestamp below one replica's horizon.
+        // These seeds exposed two bugs. An injected fsync failure took effect only after a restart,
+        // and the replicas were compared at a timestamp that one of them had already garbage
+        // collected.
         101, 154, 257,
-        // A node's clock was earlier than the commit timestamp of the initial rows, so its
-        // snapshots did not include them.
+        // This seed exposed a bug: a node's clock was earlier than the commit timestamp of the
+        // initial rows, so its snapshots did not include them.
         22,
-        // An in-doubt commit was resolved and acknowledged without its commit wait, so the next
-        // reader missed it. Either its adjudicator or the connection had failed.
+        // These seeds exposed a bug. After an adjudicator or a connection failed, a commit with an
+        // unknown outcome was found to be committed and was acknowledged without its commit wait,
+        // so the next reader missed it.
         259, 1169,
-        // The most advanced replica stopped catching up, and the other replicas garbage collected
-        // the versions that a read at its watermark needed.
+        // These seeds exposed a bug: the most advanced replica stopped catching up, and the other
+        // replicas garbage collected the versions that a read at its watermark needed.
         51, 335, 536,
-        // A disk was slow for longer than the retention period, so the replicas could not be
-        // compared.
+        // These seeds exposed a bug: a disk was slow for longer than old row versions are kept, so
+        // the replicas could not be compared.
         2091, 2895,
     ];
     for seed in seeds {

@@ -11,7 +11,8 @@ use crate::plan::{Mutant, Plan};
 use crate::verdict::{Outcome, run};
 use crate::world::Marks;
 
-/// Coverage points that a campaign must reach. Otherwise the absence of violations proves little.
+/// The coverage points (notable events) that a batch of simulations must reach. If one is missed,
+/// finding no violation proves little.
 pub const EXPECTED_MARKS: [&str; 23] = [
     "append in doubt",
     "append lost with its leader",
@@ -38,7 +39,7 @@ pub const EXPECTED_MARKS: [&str; 23] = [
     "refused: votes expired",
 ];
 
-/// The sum of many runs.
+/// The combined results of simulating many seeds.
 #[derive(Debug, Default)]
 pub struct Campaign {
     pub runs: u64,

@@ -18,7 +18,7 @@ use crate::verdict::{TransactionRecord, check_snapshot};
 use crate::work::{self, Intents, Kind, Step};
 use crate::world::{Event, START, World};
 
-/// Runs transactions on one node.
+/// A simulated client, which runs its transactions on one node.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub node: usize,
@@ -113,8 +113,8 @@ impl World {
         ready
     }
 
-    /// Starts the final transactions. Without faults, each node must be able to read all keys and
-    /// to commit.
+    /// Starts the final transactions. Now that the faults have stopped, each node must be able to
+    /// read all keys and to commit.
     pub(crate) fn final_reads(&mut self) {
         self.record.finals_begun = true;
         for node in 0..self.nodes.len() {
@@ -264,8 +264,8 @@ impl World {
         one.intents = one.kind.intents(&seen, &mut self.random);
         one.seen = seen;
         if one.intents.only_reads() {
-            // The snapshot wait: the last commit in the snapshot may not be visible on other nodes
-            // yet.
+            // Wait until the last commit in the snapshot is in the past on every clock. Until then,
+            // that commit may not be visible on other nodes.
             one.last_seen = tau_start.min(self.nodes[node].replica.changed_at);
             let skips_wait = self.plan.is(Mutant::SkipSnapshotWait);
             one.stage = Stage::CommitWait(if skips_wait { Timestamp::ZERO } else { one.last_seen });
@@ -333,8 +333,8 @@ impl World {
             Outcome::Refused(refusal) => {
                 let node = one.node;
                 if let (Refusal::TooOld { floor }, Rule::Watermark) = (&refusal, self.plan.rule) {
-                    // A new leader has raised the floor, the oldest snapshot that it accepts. New
-                    // transactions wait until the watermark reaches it.
+                    // A new leader has raised the floor, the oldest snapshot that it accepts. Make
+                    // this node's new transactions wait until its watermark reaches the floor.
                     let serve_from = &mut self.nodes[node].serve_from;
                     *serve_from = (*serve_from).max(*floor);
                 }
@@ -348,11 +348,13 @@ impl World {
                     Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",
                 });
-                // These refusals say nothing about other copies of the request. The coordinator
-                // accounts for the copies that it sent, but not for a duplicate made by the
-                // network. Such a duplicate violates the transport's contract, so property A1 (a
-                // refused transaction has not committed) does not apply, and the outcome counts as
-                // unknown.
+                // If the network duplicated the request, these refusals do not prove that the
+                // transaction aborted, because the other copy may commit. The coordinator accounts
+                // for the copies that it sent itself, but not for a duplicate made by the network.
+                //
+                // Such a duplicate violates the transport's contract. Property A1 (a refused
+                // transaction has not committed) therefore does not apply, and the outcome counts
+                // as unknown.
                 let applies_to_this_copy = matches!(
                     refusal,
                     Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. }
@@ -372,8 +374,8 @@ impl World {
         }
     }
 
-    /// The `RetryUnknown` mutant: resubmits under a new id, although the first attempt may have
-    /// committed.
+    /// Implements the deliberate bug `RetryUnknown`: resubmits the transaction under a new id,
+    /// although the first attempt may have committed.
     fn send_again(&mut self, transaction: usize) {
         let invoked = self.record.event();
         let one = &mut self.transactions[transaction];
@@ -420,8 +422,8 @@ impl World {
             self.record.client_events.push(client_event);
             self.mark("committed");
         } else if is_current {
-            // Later transactions must see what this one read, just as they must see acknowledged
-            // writes.
+            // Later transactions must see what this read-only transaction saw, just as they must
+            // see acknowledged writes. Record the last commit in its snapshot as acknowledged.
             let tau_commit = one.last_seen.0;
             self.record
                 .client_events

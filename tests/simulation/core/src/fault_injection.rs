@@ -1,9 +1,10 @@
-//! Fault injection for rare but legal events. Each site is enabled in some runs only, and fires
-//! seldom.
+//! Fault injection for rare but legal events. Each injection site is enabled only for some seeds,
+//! and then fires seldom.
 //!
-//! The rates of ordinary faults are fixed for a whole run ([`crate::plan`]). At those rates, all
-//! nodes never crash at once, and a leader never dies just after its entry becomes durable. These
-//! sites cause such events. They use their own random stream.
+//! The rates of ordinary faults are fixed for a whole simulation ([`crate::plan`]). At those rates
+//! it never happens that all nodes crash at once, or that a leader dies just after its entry
+//! becomes durable. The injection sites cause such events. They use their own stream of random
+//! numbers.
 
 use crate::random::Random;
 
@@ -48,13 +49,14 @@ impl Site {
         match self {
             Site::MessageDelayed | Site::CrashAfterDurable => 10,
             Site::DiskStalls | Site::FlushLate => 30,
-            // These sites are reached every five milliseconds.
+            // These rates are low, because these sites are reached every five milliseconds.
             Site::AllCrash | Site::AllElect | Site::IsolateNode => 2,
         }
     }
 }
 
-/// Decides which sites are enabled, and when they fire.
+/// Decides which fault injection sites are enabled in a simulation, and when each one injects its
+/// fault.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultInjector {
     random: Random,
@@ -62,7 +64,7 @@ pub(crate) struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Each site is enabled in one run of four.
+    /// Creates an injector that enables each site with a probability of one in four.
     pub fn new(seed: u64) -> FaultInjector {
         let mut random = Random::new(seed ^ 0x6D69_7363_6869_6566);
         let on = Site::ALL.map(|_| random.per_mille(250));

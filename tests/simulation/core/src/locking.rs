@@ -1,10 +1,11 @@
-//! READ COMMITTED transfers under row locks, beside the optimistic transactions.
+//! READ COMMITTED bank transfers that take row locks, and run concurrently with the optimistic
+//! transactions.
 //!
-//! Each node runs the production lock table. A transfer locks one account, reads it at a snapshot
-//! that includes the previous holder's commit, and does the same with the other. It then checks in
-//! its replica that both are unchanged at a fresh snapshot, and commits from that snapshot. Lock
-//! messages are lost and delayed like all others, a crash drops the node's lock table, and leases
-//! expire.
+//! Each node runs the production lock table. A transfer locks one account and reads it at a
+//! snapshot that includes the previous lock holder's commit, and then does the same with the second
+//! account. It then checks in its replica that both accounts are unchanged at a fresh snapshot, and
+//! commits from that snapshot. Lock messages are lost and delayed like all other messages, a crash
+//! drops the node's lock table, and leases expire.
 
 use bytes::Bytes;
 use checkers::Status as Ended;
@@ -34,18 +35,19 @@ pub(crate) enum LockEvent {
     Tick,
 }
 
-/// The progress of a locking transfer.
+/// The progress of a bank transfer that runs in locking mode.
 #[derive(Debug)]
 pub(crate) struct Locking {
     accounts: [u64; 2],
-    /// The number of granted requests, which is also the sequence number of the next one.
+    /// The number of granted lock requests, which is also the sequence number of the next request.
     granted: u64,
     /// The accounts that were read under their locks.
     reads: Vec<(u64, Option<Bytes>)>,
 }
 
 impl Locking {
-    /// Every second client runs its transfers under locks.
+    /// Returns the initial locking state if this transaction is to run under row locks. That is the
+    /// case for the transfers of every second client.
     pub fn of(client: usize, kind: &Kind) -> Option<Box<Locking>> {
         let &Kind::Transfer { from, to, .. } = kind else { return None };
         let locking = Locking { accounts: [from, to], granted: 0, reads: Vec::new() };
@@ -112,7 +114,7 @@ impl World {
         }
     }
 
-    /// The request that the transaction is waiting for, if it has this sequence number.
+    /// The lock request that the transaction is waiting for, if it has this sequence number.
     fn open_request(&self, transaction: usize, sequence: u64) -> Option<Acquire> {
         let one = &self.transactions[transaction];
         let Stage::Locking { since } = one.stage else { return None };

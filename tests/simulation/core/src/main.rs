@@ -1,4 +1,5 @@
-//! Runs campaigns, replays seeds, and writes the table of mutants.
+//! The core simulator's command line. It runs a range of seeds, replays one seed, or reports which
+//! checkers detect each deliberate bug.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
 
 use std::process::ExitCode;

@@ -7,11 +7,11 @@ use crate::campaign::{by_checker, campaign};
 use crate::plan::Mutant;
 use crate::request::Omission;
 
-/// Each mutant with its description.
+/// All mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// `Mutation::AbortWithoutAuthority` is not listed. It needs a lost decision, a leader change, a
-/// late duplicate and an older conflicting transaction within the lifetime of one vote, which
-/// 20,000 seeds do not produce. The model checker detects it.
+/// `Mutation::AbortWithoutAuthority` is not listed. Exposing it takes a lost decision, a leader
+/// change, a late duplicate and an older conflicting transaction within the lifetime of one vote,
+/// which 20,000 seeds do not produce. The model checker detects it.
 pub const ALL: [(&str, Mutant); 26] = [
     ("append acknowledged before it is durable", Mutant::AcknowledgeBeforeQuorum),
     (
@@ -51,7 +51,7 @@ pub const ALL: [(&str, Mutant); 26] = [
 #[derive(Clone, Debug)]
 pub struct Line {
     pub what: &'static str,
-    /// The number of seeds up to and including the first detection.
+    /// How many seeds were run until a checker first detected the mutant. `None` if none did.
     pub first: Option<u64>,
     pub runs: u64,
     pub failed: usize,
@@ -59,7 +59,8 @@ pub struct Line {
     pub checkers: Vec<(String, u64)>,
 }
 
-/// Runs a campaign for each mutant.
+/// Simulates up to `seeds` seeds with each mutant (deliberate bug), and returns one line of results
+/// per mutant.
 pub fn table(seeds: u64, enough: usize, threads: usize) -> Vec<Line> {
     ALL.iter().map(|(what, mutant)| line(what, *mutant, seeds, enough, threads)).collect()
 }
@@ -72,7 +73,7 @@ pub fn line(what: &'static str, mutant: Mutant, seeds: u64, enough: usize, threa
     Line { what, first, runs: found.runs, failed: found.failed.len(), checkers }
 }
 
-/// The table in Markdown.
+/// Formats the results of the mutants (deliberate bugs) as a Markdown table.
 pub fn markdown(lines: &[Line]) -> String {
     let mut text = String::from(
         "| mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- |\n",

@@ -13,11 +13,12 @@ pub const SECOND: u64 = 1_000_000_000;
 /// How transactions get their snapshot and when they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// As in a cluster: `tau_start` is the clock's `latest`, reads wait for the watermark, and a
-    /// commit is acknowledged once `earliest` has passed it.
+    /// The rule of a real cluster. `tau_start` is the clock's `latest` bound, reads wait for the
+    /// watermark, and a commit is acknowledged once the clock's `earliest` bound has passed
+    /// `tau_commit`.
     Clock,
-    /// As on a single node: `tau_start` is the watermark, and a commit is acknowledged once it is
-    /// applied.
+    /// The rule of a single node: `tau_start` is the watermark, and a commit is acknowledged once
+    /// storage has applied it.
     Watermark,
 }
 
@@ -28,7 +29,7 @@ pub enum Mutant {
     Adjudicator(Mutation),
     /// An append is reported as durable before it is.
     AcknowledgeBeforeQuorum,
-    /// A replica does not wait for the last journal.
+    /// A replica advances its watermark without waiting for the last journal.
     IgnoreOneJournal,
     /// Each commit request omits the given part.
     Request(Omission),
@@ -46,13 +47,14 @@ pub enum Mutant {
     ApplyAgain,
     /// A commit is acknowledged without the commit wait.
     SkipCommitWait,
-    /// A read-only transaction is acknowledged without the snapshot wait.
+    /// A read-only transaction is acknowledged without waiting until the last commit in its
+    /// snapshot is in the past.
     SkipSnapshotWait,
     /// A READ COMMITTED transaction is validated from its latest snapshot only.
     TrustLocks,
 }
 
-/// The parameters of one run.
+/// The parameters of one simulation.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -75,14 +77,14 @@ pub struct Plan {
     pub cuts: u64,
     pub clock_steps: u64,
     pub clock_bound: u64,
-    /// How far commit timestamps may run ahead of the clock. Zero also stops leaders from pushing
-    /// closed timestamps.
+    /// How far commit timestamps may run ahead of the clock. If it is zero, leaders also send
+    /// closed timestamps only on request.
     pub lead: u64,
     /// Whether clocks exceed their error bound.
     pub clocks_beyond: bool,
     /// Whether all faults except clock offset and drift are disabled.
     pub calm: bool,
-    /// How long faults are injected.
+    /// The length of the phase in which faults are injected.
     pub fault_duration: u64,
     pub config: Config,
 }
@@ -144,7 +146,7 @@ impl Plan {
         self.mutant == Some(mutant)
     }
 
-    /// The part that a mutant omits from requests.
+    /// The part that the plan's deliberate bug leaves out of commit requests, if any.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),

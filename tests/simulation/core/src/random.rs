@@ -1,5 +1,5 @@
-//! The random number generator of a run: SplitMix64 (Steele, Lea, Flood 2014). It is implemented
-//! here so that a seed never changes its meaning.
+//! The simulator's random number generator: SplitMix64 (Steele, Lea, Flood 2014). It is implemented
+//! here, instead of taken from a crate, so that a seed always produces the same numbers.
 
 /// A stream of numbers that its seed determines.
 #[derive(Clone, Debug)]

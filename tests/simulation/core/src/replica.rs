@@ -24,7 +24,8 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A replica with `rows` at `start`, which has applied each journal's first entry.
+    /// Creates a replica that holds `rows` as of timestamp `start`, and has applied each journal's
+    /// first entry.
     pub fn new(start: Timestamp, shards: u32, rows: &[(Bytes, Bytes)]) -> Replica {
         let mut replica = Replica::default();
         for (key, value) in rows {
@@ -44,7 +45,8 @@ impl Replica {
         self.positions.extend(delivery.positions.iter().copied());
     }
 
-    /// Applies one transaction. If a mutant applies them out of order, the last to arrive wins.
+    /// Applies one transaction. If a deliberate bug delivers transactions out of order, the last
+    /// one to arrive wins.
     pub fn write(&mut self, one: &DecidedTransaction) {
         self.changed_at = self.changed_at.max(one.tau_commit);
         for write in &one.writes {
@@ -55,8 +57,8 @@ impl Replica {
             let versions = self.versions.entry(row_delta.key.clone()).or_default();
             let newest = versions.last().and_then(|(_, value)| value.clone());
             let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
-            // As in storage, a delta on a missing row is a contract violation. It shows in later
-            // reads.
+            // As in real storage, a delta must never be applied to a missing row. If one is, the
+            // row stays missing, and the checkers notice that in later reads.
             let sum = newest.and_then(|row| add_to_columns(&row, deltas).ok()).map(Bytes::from);
             versions.push((one.tau_commit, sum));
         }
@@ -68,8 +70,8 @@ impl Replica {
         self.durable_positions = self.positions.clone();
     }
 
-    /// Reverts to the last flush. `keeps_rows` injects a bug: only the watermark and the positions
-    /// revert, and the rows stay.
+    /// Simulates a crash: reverts the replica to its last flush. `keeps_rows` injects a bug, in
+    /// which only the watermark and the journal positions revert, and the rows stay.
     pub fn crash(&mut self, keeps_rows: bool) {
         self.watermark = self.durable_watermark;
         self.positions = self.durable_positions.clone();

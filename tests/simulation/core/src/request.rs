@@ -1,4 +1,5 @@
-//! Builds a transaction's commit request, optionally with a mutant's omission.
+//! Builds a transaction's commit request. As a deliberate bug, a part of the request can be left
+//! out.
 
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Delta, RowDelta, Write};
 use protocol::{Timestamp, TransactionId};
@@ -6,7 +7,8 @@ use uuid::Uuid;
 
 use crate::work::{COUNTERS, Intents, NAMES, encode_key};
 
-/// A part of a request that a mutant omits.
+/// A part of a commit request that is left out as a deliberate bug, to test that the checkers
+/// notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
     /// Keys that are checked for conflicts but not written are left out.

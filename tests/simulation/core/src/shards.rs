@@ -39,7 +39,7 @@ impl World {
         self.step(node, shard, Input::Message(ShardMessage::clone(message)));
     }
 
-    /// Steps an adjudicator and performs its outputs.
+    /// Feeds one input to an adjudicator's state machine, and carries out the outputs.
     fn step(&mut self, node: usize, shard: usize, input: Input) {
         let now = self.reading(node);
         let flush_now = self.random.per_mille(500);
@@ -350,7 +350,8 @@ impl World {
         let persists = self.random.per_mille(300);
         let state = &mut self.nodes[node];
         if self.plan.mutant == Some(Mutant::IgnoreOneJournal) {
-            // Pretend that the last journal has closed the newest timestamp of the others.
+            // Inject the deliberate bug: pretend that the last journal has closed the newest
+            // timestamp of the other journals.
             let last = JournalId(self.journals.len() as u32 - 1);
             let others = state.merge.newest();
             let after = Position(state.pulled.last().map_or(0, |pulled| *pulled as u64));
@@ -394,7 +395,8 @@ impl World {
         }
     }
 
-    /// Has the leader push a closed timestamp to a random node, with a random timestamp lead.
+    /// Makes the shard's leader send a closed timestamp to a random node without being asked. The
+    /// timestamp is a random distance ahead of the clock.
     pub(crate) fn push_closed_timestamp(&mut self, shard: usize) {
         let (node, requester) = (self.journals[shard].leader, self.random.index(self.nodes.len()));
         let lead_nanos = self.random.below(self.plan.lead);

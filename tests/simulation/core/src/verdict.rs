@@ -23,18 +23,18 @@ pub enum Checker {
     Lists,
     /// Isolation of the register transactions.
     Registers,
-    /// Conflicts between commits.
+    /// Checks that no two conflicting transactions both committed.
     Commits,
-    /// Reads, compared with the oracle.
+    /// Compares each read with the rows that the commit history implies.
     Reads,
-    /// Visibility of acknowledged commits.
+    /// Checks that a transaction sees every commit that was acknowledged before it began.
     RealTime,
     Durability,
     Bank,
     Duty,
-    /// Counter values.
+    /// Checks that no increment of a counter is lost or applied twice.
     Counts,
-    /// The merge's own check for a commit at or below a closed timestamp.
+    /// The crossbar merge's own check that no commit arrives at or below a closed timestamp.
     ClosedTimestamps,
     Replicas,
     Liveness,
@@ -88,7 +88,7 @@ impl Record {
     }
 }
 
-/// The result of a run.
+/// The result of simulating one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub seed: u64,
@@ -96,7 +96,7 @@ pub struct Outcome {
     pub digest: u64,
     pub faults: Vec<Fault>,
     pub marks: Marks,
-    /// The coverage of the list and register histories.
+    /// How much the list and register histories exercised the isolation checker.
     pub counters: Counters,
 }
 
@@ -134,7 +134,7 @@ pub struct TransactionRecord<'a> {
 pub struct Evidence<'a> {
     /// The timestamp of the initial rows.
     pub start: Timestamp,
-    /// A transaction's index here is also its id in the journals.
+    /// All client transactions. A transaction's index in this list is also its id in the journals.
     pub transactions: Vec<TransactionRecord<'a>>,
     /// All entries of all journals.
     pub entries: Vec<&'a JournalEntry>,
@@ -189,9 +189,9 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // Ignore register reads of values that no client wrote. A value that was written
-                // with an unknown outcome may be missing from the client histories, and the oracle
-                // checks such reads.
+                // Ignore findings that a register read returned a value that no client wrote. A
+                // value that was written with an unknown outcome may be missing from the client
+                // histories, and the `oracle` checker covers such reads.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }

@@ -19,11 +19,12 @@ pub const ACCOUNTS: (u64, u64) = (200, 203);
 pub const DUTIES: (u64, u64) = (300, 303);
 pub const NAMES: (u64, u64) = (400, 403);
 pub const COUNTERS: (u64, u64) = (500, 503);
-/// The key that stands for the table's definition, on which unique names depend.
+/// The key that represents the table's schema. Transactions that use the unique keys in `NAMES`
+/// depend on it.
 pub const DEFINITION: u64 = 600;
 pub const OPENING_BALANCE: u64 = 100;
 pub const OPENING_COUNT: i64 = 1_000;
-/// The table of all keys.
+/// The table that contains all keys of the simulation.
 pub const TABLE: TableId = TableId(2_000);
 
 /// One operation on a list or a register.
@@ -44,8 +45,8 @@ pub enum Kind {
         to: u64,
         amount: u64,
     },
-    /// The write skew test, under SERIALIZABLE: the person goes off duty if the other of the pair
-    /// is on duty, or returns to duty.
+    /// The write skew test, under SERIALIZABLE. A person who is on duty goes off duty if the other
+    /// person of the pair is on duty. A person who is off duty returns to duty.
     Duty {
         person: u64,
     },
@@ -220,7 +221,8 @@ fn amount(random: &mut Random) -> i64 {
     if random.per_mille(250) { -amount } else { amount }
 }
 
-/// A transaction's writes, deltas and checks by key number, and its schema dependencies.
+/// A transaction's writes, deltas and conflict checks, each identified by a numeric key, and its
+/// schema dependencies.
 #[derive(Clone, Debug, Default)]
 pub struct Intents {
     pub writes: BTreeMap<u64, (Option<Bytes>, ConflictClass)>,
@@ -269,7 +271,8 @@ pub fn opening_rows() -> Vec<(u64, Bytes)> {
     accounts.chain(duties).chain(counters).collect()
 }
 
-/// Keys are far enough apart to be spread over the shards.
+/// Encodes a key number as a storage key. Consecutive numbers are placed far enough apart to be
+/// spread over the shards.
 pub fn encode_key(key: u64) -> Bytes {
     let mut bytes = prefix(TABLE, PRIMARY_INDEX).to_vec();
     bytes.push(1);

@@ -25,7 +25,7 @@ use crate::replica::Replica;
 use crate::verdict::Record;
 use crate::work;
 
-/// The time at which a run starts.
+/// The time at which a simulation starts.
 pub const START: u64 = 1_000 * SECOND;
 
 /// An entry of the event queue.
@@ -75,7 +75,7 @@ pub(crate) enum Event {
         requester: usize,
         at_least: Timestamp,
     },
-    /// The shard's leader pushes a closed timestamp.
+    /// The shard's leader sends a closed timestamp to the nodes without being asked.
     Push {
         shard: usize,
     },
@@ -155,7 +155,7 @@ pub(crate) struct Host {
     pub flush_posted: bool,
 }
 
-/// One process.
+/// The state of one simulated node.
 #[derive(Debug)]
 pub(crate) struct Node {
     /// Increases with every crash, so that events for the previous process are ignored.
@@ -173,15 +173,15 @@ pub(crate) struct Node {
     pub active: Vec<usize>,
     pub is_poll_posted: bool,
     pub poll_interval: u64,
-    /// Under [`Rule::Watermark`](crate::plan::Rule::Watermark), no transaction begins until the
-    /// watermark reaches this.
+    /// Under [`Rule::Watermark`](crate::plan::Rule::Watermark), no transaction begins on this node
+    /// until its watermark reaches this timestamp.
     pub serve_from: Timestamp,
 }
 
 /// How often each coverage point was reached.
 pub type Marks = BTreeMap<&'static str, u64>;
 
-/// The state of one run.
+/// The state of one simulation.
 pub struct World {
     pub(crate) plan: Plan,
     pub(crate) random: Random,
@@ -283,7 +283,7 @@ impl World {
 
     /// Runs until the final transactions have committed, or a violation is found.
     pub(crate) fn run(&mut self) {
-        /// A run with more steps is considered livelocked.
+        /// A simulation that takes more steps than this is considered livelocked.
         const MAX_STEPS: u64 = 5_000_000;
         while let Some(Scheduled { at, event, .. }) = self.queue.pop() {
             self.now = at;
@@ -532,7 +532,8 @@ impl World {
             self.announce(shard, node);
         }
         for shard in 0..self.journals.len() {
-            // No leader was elected while all nodes were down.
+            // Hold an election if the journal has no running leader. That happens if all nodes were
+            // down, because no election was possible then.
             let leader = self.journals[shard].leader;
             if leader == node || !self.nodes[leader].up {
                 self.elect(shard);
@@ -545,7 +546,8 @@ impl World {
         for row in &mut self.cut {
             row.iter_mut().for_each(|cut| *cut = false);
         }
-        // Crashed nodes restart by their own events, within a second.
+        // Schedule the final transactions. Crashed nodes need no action here: their restarts are
+        // already scheduled, and happen within a second.
         self.post(12 * SECOND, Event::FinalReads);
     }
 
@@ -560,7 +562,8 @@ fn clock(plan: &Plan, random: &mut Random) -> (i64, i64) {
     let max_offset =
         if plan.clocks_beyond { (plan.clock_bound * 50).min(SECOND) } else { plan.clock_bound / 2 };
     let offset = random.below(max_offset * 2) as i64 - max_offset as i64;
-    // A run lasts at most 200 s, so 5 ppm of drift add one millisecond.
+    // Limit the drift to what half of the clock's error bound allows. A simulation lasts at most
+    // 200 s, so every 5 ppm of drift add up to one millisecond of error.
     let most = if plan.clocks_beyond {
         50_000
     } else {

@@ -1,6 +1,6 @@
-//! A short campaign for the ordinary test run.
+//! Runs the core simulator on a few thousand seeds, as part of the ordinary tests.
 //!
-//! For a longer one: `SIMULATION_SEEDS=100000 cargo test -p simulation-core`
+//! For more seeds: `SIMULATION_SEEDS=100000 cargo test -p simulation-core`
 
 use simulation_core::campaign::campaign;
 use simulation_core::request::Omission;
@@ -37,10 +37,10 @@ fn core_simulation_is_deterministic_per_seed() {
     assert_ne!(one.digest, two.digest);
 }
 
-/// Each mutant must be detected within 10,000 seeds. `docs/internals/evidence.md` has the full
-/// table.
+/// The checkers must detect each mutant (a deliberate bug) within 10,000 seeds.
+/// `docs/internals/evidence.md` lists the results for all mutants.
 #[test]
-fn every_core_mutant_is_detected() {
+fn core_simulator_detects_every_injected_bug() {
     let missed: Vec<&str> = mutants::ALL
         .iter()
         .map(|(what, mutant)| mutants::line(what, *mutant, 10_000, 1, threads()))
@@ -51,7 +51,7 @@ fn every_core_mutant_is_detected() {
 }
 
 #[test]
-fn omitted_checks_are_detected_by_the_commit_and_duty_checkers() {
+fn core_simulator_detects_commit_requests_without_their_read_checks() {
     let line = mutants::line("checks", Mutant::Request(Omission::Checks), 2_000, 5, threads());
     let names: Vec<String> = line.checkers.into_iter().map(|(name, _)| name).collect();
     let expected = [Checker::Commits, Checker::Duty].map(|checker| format!("{checker:?}"));

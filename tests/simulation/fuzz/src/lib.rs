@@ -27,8 +27,11 @@ use rand::{Rng, SeedableRng};
 /// The time limit for one input, with a margin for a busy machine.
 const INPUT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs a target on `inputs` inputs, for `FUZZ_SECONDS`, or once with the seed of `FUZZ_SEED`.
-/// `name` must be the test's name, because a failure prints it as the filter for a replay.
+/// Fuzzes `target`. By default it runs `inputs` times. With `FUZZ_SECONDS` set it runs for that
+/// long, and with `FUZZ_SEED` set it runs once with that seed.
+///
+/// `name` must be the test's name, because a failure prints a replay command with `name` as the
+/// test filter.
 pub fn campaign(name: &str, inputs: u64, mut target: impl FnMut(&mut StdRng)) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     if let Some(seed) = number("FUZZ_SEED") {
@@ -50,7 +53,7 @@ pub fn campaign(name: &str, inputs: u64, mut target: impl FnMut(&mut StdRng)) {
     println!("{name}: {} inputs from seed {} on", seed - (first << 20), first << 20);
 }
 
-/// Prints the current seed if the target panics.
+/// A guard that prints the current seed if the fuzz target panics.
 struct Running<'a> {
     name: &'a str,
     seed: u64,
@@ -123,7 +126,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "found")]
-    fn target_panic_fails_the_campaign() {
+    fn fuzzer_fails_when_its_target_panics() {
         campaign("target_panic", 100_000, |random| {
             assert!(random.random_range(0..100) != 7, "found");
         });

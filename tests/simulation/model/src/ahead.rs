@@ -16,11 +16,11 @@ const STEPS: u8 = 2;
 /// Logical time: the number of commits so far.
 type Time = usize;
 type Step = u8;
-/// Each row's value is the number of the statement that wrote it, or of an earlier one if an update
-/// kept the value.
+/// The model's table. A row's value is the number of the statement that wrote it, or the number of
+/// an earlier statement if an update left the value unchanged.
 type Rows = [Option<Step>; KEYS];
 
-/// A rule to disable.
+/// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     ReadLaterBatches,
@@ -35,7 +35,8 @@ pub enum Mutation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// A statement or a cursor does not see exactly the rows of earlier statements.
+    /// A statement or a cursor sees something other than exactly the rows that earlier statements
+    /// wrote.
     WrongRead,
     /// A statement misjudges whether it has itself written a row.
     WrongWriter,
@@ -108,7 +109,8 @@ struct World {
     has_updated: bool,
     cursor: Option<Step>,
     savepoint: Option<Step>,
-    /// The reference: the write set of a transaction that commits nothing ahead.
+    /// The write set that the transaction would have if it committed no rows ahead. Reads and the
+    /// final table are compared with it.
     expected: Writes,
 }
 
@@ -276,8 +278,8 @@ impl Model {
             Phase::Committed(_) => {
                 (world.stored(world.now()) != expected(world.step)).then_some(Violation::WrongTable)
             }
-            // Reads are checked only until the collector deletes the rows. After that the
-            // transaction may miss them, but it must not commit.
+            // Check the transaction's reads only until the garbage collector deletes its rows.
+            // After that the transaction may miss its own rows, but it must not commit.
             Phase::Open if !world.is_reclaimed_since(0) => {
                 let mut views = world.cursor.into_iter().chain([world.step, world.step + 1]);
                 let written = world.expected.0[usize::from(world.step)];
@@ -291,8 +293,8 @@ impl Model {
         }
     }
 
-    /// The number of reachable states in which the transaction has committed, or a shortest path to
-    /// a violation.
+    /// Explores all reachable states. Returns the number of states in which the transaction has
+    /// committed, or a shortest path to a violation.
     pub fn explore(&self) -> Result<usize, (Violation, Vec<Action>)> {
         let writes = (0..KEYS).flat_map(|key| [Action::Write(key), Action::Touch(key)]);
         let others = [

@@ -2,7 +2,8 @@
 
 use std::hash::Hasher;
 
-/// Two lanes of multiply-and-fold with different multipliers.
+/// A hasher with two 64-bit states. Each mixes in the input by multiplying and folding, with its
+/// own multiplier.
 #[derive(Clone, Debug)]
 pub struct Digest {
     lanes: [u64; 2],
@@ -67,7 +68,7 @@ mod tests {
     use std::hash::Hash;
 
     #[test]
-    fn digests_of_different_values_differ() {
+    fn model_state_hashes_of_different_values_differ() {
         let mut seen = HashSet::new();
         for left in 0..300u64 {
             for right in 0..300u64 {

@@ -1,8 +1,9 @@
-//! READ COMMITTED under row locks beside an optimistic transaction, in every interleaving.
+//! Model check of READ COMMITTED transactions that take row locks while an optimistic transaction
+//! runs, in every interleaving.
 //!
 //! The lock table is the production code. Commits are atomic steps here; the rest of this crate
-//! checks that they are. Each transaction increments its rows, so a commit over a version that it
-//! has not read is a lost update.
+//! checks that they really are atomic. Each transaction increments its rows, so a commit that
+//! overwrites a version which the transaction has not read is a lost update.
 
 use bytes::Bytes;
 use locks::{Acquire, LEASE_TICKS, LockTable, Mode, Owner, Status, Wait};
@@ -18,10 +19,11 @@ pub enum Plan {
     Optimistic(&'static [usize]),
 }
 
-/// A rule to disable.
+/// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Keys are validated from the latest snapshot only.
+    /// Keys are validated only from the transaction's latest snapshot, not from the time at which
+    /// they were read.
     TrustLocks,
     /// A row is read at the statement's snapshot, although its lock was granted later.
     IgnoreHorizon,
@@ -30,7 +32,8 @@ pub enum Mutation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Violation {
     LostUpdate,
-    /// A locking transaction was refused without a fault or an optimistic commit.
+    /// A transaction in locking mode was aborted, although no fault occurred and no optimistic
+    /// transaction committed.
     NeedlessRefusal,
     /// Transactions wait forever, although all lock in the same order.
     Stuck,
@@ -68,7 +71,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Returns the number of complete interleavings.
+    /// Checks every interleaving. Returns the number of complete interleavings, or the first
+    /// violation.
     pub fn check(&self) -> Result<u64, Violation> {
         self.explore(&State {
             table: LockTable::new(TABLE_BYTES),
@@ -117,7 +121,7 @@ impl Model {
         Ok(runs)
     }
 
-    /// Returns `false` if the transaction has to wait.
+    /// Runs the next step of transaction `number`. Returns `false` if the transaction has to wait.
     fn step(&self, state: &mut State, number: usize) -> Result<bool, Violation> {
         let one = &mut state.transactions[number];
         one.steps += 1;

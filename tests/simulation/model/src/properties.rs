@@ -13,15 +13,16 @@ use crate::world::World;
 pub enum Property {
     /// An acknowledged transaction is in a journal.
     D1,
-    /// A transaction is whole in one entry of one journal, or in none.
+    /// A transaction is either stored completely in one entry of one journal, or not stored at all.
     D2,
     /// Conflicting transactions do not overlap.
     I1,
-    /// No commit appears at or below a timestamp up to which its journal was complete.
+    /// No journal commits a transaction at or below a timestamp that it had already reported as
+    /// complete.
     I2,
-    /// Only one adjudicator appends at a time.
+    /// Only one adjudicator at a time appends to a journal.
     F1,
-    /// No successor violates a closed timestamp.
+    /// A new leader never commits at or below a timestamp that an earlier leader has closed.
     F2,
     /// A refused transaction has not committed.
     A1,
@@ -51,7 +52,8 @@ fn violation<T>(property: Property, what: String) -> Result<T, Violation> {
     Err(Violation { property, what })
 }
 
-/// Checks that timestamps and terms increase in each journal, and that closed timestamps hold.
+/// Checks that timestamps and terms increase in each journal, and that no commit violates a closed
+/// timestamp.
 fn check_journals(world: &World) -> Result<(), Violation> {
     for (number, shard) in world.shards.iter().enumerate() {
         let mut last = None;
@@ -121,9 +123,10 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
                     );
                 }
                 Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => {}
-                // A successor's *too old* says nothing about copies that its predecessor received.
-                // The coordinator accounts for the copies that it sent, but not for duplicates by
-                // the network.
+                // A `TooOld` refusal from a new leader does not prove an abort, because the
+                // previous leader may have committed another copy of the request. The coordinator
+                // accounts for the copies that it sent itself, but not for duplicates made by the
+                // network.
                 Outcome::Refused(Refusal::TooOld { .. })
                     if audience == Audience::Coordinator || world.has_duplicate => {}
                 Outcome::Refused(_) if durable.is_some() => {

@@ -3,17 +3,18 @@
 //!
 //! Locks are ignored here. [`super::locks`] covers them.
 
-/// The number of optimistic commits during the transaction.
+/// The number of commits that optimistic transactions make while the READ COMMITTED transaction is
+/// open.
 const COMMITS: u32 = 5;
 
 /// How a key is validated from the time of its lock to the transaction's last snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
-    /// Compares the key's value each time the transaction locked or wrote it with the final value.
-    /// A node that cannot read versions uses this rule.
+    /// Compares the key's final value with its value at each time the transaction locked or wrote
+    /// it. A node that cannot read row versions uses this rule.
     ValuesAtEachClaim,
-    /// A mutation: compares only the value at the time of the lock.
+    /// A deliberate bug: compares the final value only with the value at the time of the lock.
     ValuesAtFirstClaim,
 }
 
@@ -26,8 +27,9 @@ pub struct LostUpdate {
     pub written: usize,
 }
 
-/// Checks `rule` against every history of a counter. Each optimistic commit adds -1, 0 or 1.
-/// Returns the number of runs in which the transaction commits.
+/// Checks the validation `rule` against every history of a counter, in which each optimistic commit
+/// adds -1, 0 or 1. Returns the number of cases in which the locking transaction commits, or a lost
+/// update.
 pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     let mut commits = 0;
     for history in 0..3_i32.pow(COMMITS) {
@@ -53,7 +55,7 @@ pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     Ok(commits)
 }
 
-/// A half-open range under an exclusion constraint.
+/// A half-open range of slots. An exclusion constraint forbids two bookings to overlap.
 type Booking = (u8, u8);
 
 /// Bookings lie within `0..=SLOTS`.
@@ -67,7 +69,8 @@ fn overlaps(one: Booking, other: Booking) -> bool {
     one.0 < other.1 && other.0 < one.1
 }
 
-/// All ascending lists of bookings from `first` on that satisfy the constraint.
+/// All tables that satisfy the exclusion constraint and use only slots from `first` on. Each table
+/// is an ascending list of bookings.
 fn tables(first: u8) -> Vec<Vec<Booking>> {
     let mut all = vec![Vec::new()];
     for start in first..SLOTS {
@@ -78,9 +81,11 @@ fn tables(first: u8) -> Vec<Vec<Booking>> {
     all
 }
 
-/// Checks that no booking was added between `start` and the end of `new` when the table changed
-/// from `before` to `after`. Returns `None` if one was, and otherwise the `start` for the next
-/// validation. A `start` of `None` means that the gap has no lower bound.
+/// Checks that no booking was added between `start` and the end of `new` while the table changed
+/// from `before` to `after`. A `start` of `None` means that the range has no lower bound.
+///
+/// Returns `None` if a booking was added. Otherwise returns the `start` to use in the next
+/// validation.
 fn validate_gap(
     (before, after): (&[Booking], &[Booking]),
     (start, new): (Option<Booking>, Booking),
@@ -96,10 +101,12 @@ fn validate_gap(
     inside.all(|other| before.contains(other)).then_some(start)
 }
 
-/// A transaction adds a booking. The gap between the booking and its lower neighbour is validated
-/// twice, while other transactions change the table arbitrarily. If the neighbour is deleted, the
-/// gap must extend to the next lower booking; `grows: false` disables that rule. Returns the number
-/// of runs that commit.
+/// Checks a transaction that adds a booking (a range under an exclusion constraint). The gap
+/// between the new booking and the next lower one is validated twice, while other transactions
+/// change the table arbitrarily. If that lower booking is deleted, the gap must extend to the one
+/// below it; `grows: false` disables this rule.
+///
+/// Returns the number of cases in which the transaction commits, or two bookings that overlap.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {
     let (tables, mut commits) = (tables(0), 0);
     let bookings = (0..SLOTS).flat_map(|start| (start + 1..=SLOTS).map(move |end| (start, end)));

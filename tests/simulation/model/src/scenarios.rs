@@ -1,4 +1,5 @@
-//! The scenarios: a few transactions over a few keys, with a budget for each kind of fault.
+//! The model checker's scenarios. Each has a few transactions over a few keys, and a limit on how
+//! often each kind of fault may occur.
 
 use adjudicator::Mutation;
 use bytes::Bytes;
@@ -87,8 +88,8 @@ fn ring() -> Vec<CommitRequest> {
     ]
 }
 
-/// A two-shard transaction, and two single-shard ones on its participant: one concurrent and one
-/// later.
+/// One transaction that writes to both shards, and two that write only to the second shard: one
+/// concurrent with the first transaction, and one later.
 fn pair() -> Vec<CommitRequest> {
     vec![
         writes(1, -1, &[0, 1], EXCLUSIVE),
@@ -97,7 +98,7 @@ fn pair() -> Vec<CommitRequest> {
     ]
 }
 
-/// Transactions whose snapshots are above every initial ceiling.
+/// Transactions whose snapshots are later than the initial ceiling of every shard.
 fn late() -> Vec<CommitRequest> {
     vec![
         writes(1, 5, &[0, 1], EXCLUSIVE),
@@ -106,7 +107,8 @@ fn late() -> Vec<CommitRequest> {
     ]
 }
 
-/// Key-share uses of one key. They do not conflict, so several commit in one journal.
+/// Transactions that use the same key with the key-share conflict class. They do not conflict, so
+/// several of them commit in one journal.
 fn shares() -> Vec<CommitRequest> {
     vec![writes(1, -1, &[1], SHARE), writes(2, -1, &[1], SHARE), writes(3, 5, &[0, 1], SHARE)]
 }
@@ -186,7 +188,7 @@ pub fn all() -> Vec<Scenario> {
     ]
 }
 
-/// Planned transfers that succeed, fail, or are interrupted by a crash.
+/// Scenarios with planned leader transfers that succeed, fail, or are interrupted by a crash.
 pub fn transfers() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     let one = Budget { transfers: 1, ..NO_FAULTS };
@@ -207,7 +209,8 @@ pub fn transfers() -> Vec<Scenario> {
     ]
 }
 
-/// All faults at once. Too large to exhaust, so they serve random walks and long searches.
+/// The scenarios that allow all faults at once. They have too many states to explore completely, so
+/// they are used for random walks and long searches.
 pub fn large() -> Vec<Scenario> {
     let budget = Budget {
         time: 6,

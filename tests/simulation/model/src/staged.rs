@@ -40,7 +40,7 @@ impl Plan {
     }
 }
 
-/// A rule to disable.
+/// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     NoFence,
@@ -61,7 +61,7 @@ pub enum Violation {
     WrongRead,
     /// Two concurrent transactions that conflict have committed.
     MissedConflict,
-    /// No action is enabled, but blocks or unfinished transactions remain.
+    /// No action is possible, but staged blocks or unfinished transactions remain.
     Stuck,
 }
 
@@ -75,7 +75,7 @@ enum Phase {
     Aborted,
 }
 
-/// The contents of storage. A value is the number of its writer.
+/// The contents of storage. Each value in `table` is the number of the transaction that wrote it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Database {
     table: [Option<usize>; KEYS],
@@ -104,7 +104,7 @@ struct Transaction {
     since_snapshot: Set,
     /// The transactions that have committed since this one began.
     concurrent: Set,
-    /// Whether the snapshot is below the adjudicators' floor.
+    /// Whether the snapshot is older than the oldest one that the adjudicators accept.
     is_too_old: bool,
 }
 
@@ -122,10 +122,12 @@ pub enum Action {
 struct World {
     database: Database,
     transactions: [Transaction; TRANSACTIONS],
-    /// Blocks whose resolving commits are in flight.
+    /// For each large transaction, the staged blocks for which a resolving commit (one that moves
+    /// the block's writes into the table) is in flight.
     resolving: [Set; TRANSACTIONS],
     has_forgotten: bool,
-    /// The values that reads must return.
+    /// For each key, the last transaction that committed a write to it. Reads must return this
+    /// value.
     committed: [Option<usize>; KEYS],
     has_missed_conflict: bool,
 }
@@ -164,15 +166,17 @@ impl Model {
         self.in_phase(database, Phase::Prepared, conflicts) != 0
     }
 
-    /// Whether a large transaction that is published in the snapshot of `own` still has an
-    /// unresolved block that writes one of `keys`.
+    /// Whether transaction `own` must wait for staged writes to be moved into the table: its
+    /// snapshot includes a published large transaction that still has a staged block for one of
+    /// `keys`.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
         self.in_phase(&world.transactions[own].snapshot, Phase::Published, is_left) != 0
     }
 
-    /// Validates against storage, and advances the snapshot to the present.
+    /// Revalidates transaction `own` against storage, and advances its snapshot to the present.
+    /// Returns whether it has no conflict.
     fn validate(&self, world: &mut World, own: usize) -> bool {
         let (plan, before) = (self.plans[own], world.transactions[own]);
         let has_changed = |key| self.read(&before.snapshot, key) != self.read(&world.database, key);
@@ -228,7 +232,8 @@ impl Model {
             ),
             Next::Submit if transaction.is_too_old => Next::Revalidate,
             Next::Submit => {
-                // The adjudicators know the keys of small transactions only.
+                // Check for conflicts with small transactions only, because adjudicators do not see
+                // the keys of a large transaction.
                 let mut others = members(transaction.since_snapshot).map(|other| self.plans[other]);
                 if !others.any(|other| !other.is_large && plan.conflicts_with(other)) {
                     members(plan.writes).for_each(|key| world.database.table[key] = Some(own));
@@ -297,8 +302,8 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // The resolving commit stays in flight after its first arrival, to model a
-                // duplicate that arrives later.
+                // If this commit removed the staged block, keep the commit in flight, to model a
+                // duplicate of it that arrives later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)

@@ -17,23 +17,23 @@ use crate::digest::Digest;
 /// How often each fault or external event may still happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// Advances of time.
+    /// How many more times the time may advance.
     pub time: u8,
     pub crashes: u8,
-    /// Leader changes in which the old leader keeps running.
+    /// How many more leader changes may occur in which the old leader keeps running.
     pub stale_leaders: u8,
     pub duplicates: u8,
-    /// Clock steps.
+    /// How many more times a node's clock may jump.
     pub clocks: u8,
     pub closes: u8,
-    /// Appends whose result is unknown.
+    /// How many more appends may end with an unknown result.
     pub unknown_results: u8,
     pub timeouts: u8,
-    /// Deliveries by the crossbar.
+    /// How many more deliveries the crossbar may report.
     pub deliveries: u8,
-    /// Pushed closed timestamps.
+    /// How many more times a leader may announce a closed timestamp without being asked.
     pub pushes: u8,
-    /// Planned transfers.
+    /// How many more planned leader transfers may begin.
     pub transfers: u8,
 }
 
@@ -44,7 +44,7 @@ pub enum Which {
     Stale,
 }
 
-/// One transition.
+/// One state transition of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Deliver {
@@ -56,11 +56,12 @@ pub enum Action {
     Accept {
         shard: usize,
     },
-    /// The oldest pending append is reported as unknown.
+    /// Tells the adjudicator that the result of its oldest pending append is unknown.
     ReportUnknown {
         shard: usize,
     },
-    /// An append whose result is unknown is lost.
+    /// Discards a pending append whose result was reported as unknown, so that it never becomes
+    /// durable.
     Drop {
         shard: usize,
     },
@@ -80,7 +81,7 @@ pub enum Action {
     ResumeLeadership {
         shard: usize,
     },
-    /// A planned transfer begins.
+    /// A planned leader transfer begins.
     Drain {
         shard: usize,
     },
@@ -88,8 +89,8 @@ pub enum Action {
     TransferFails {
         shard: usize,
     },
-    /// The node that received the old leader's handover (its conflict history) is elected, even if
-    /// other events have happened since the handover.
+    /// Elects the node that received the old leader's conflict history in a planned transfer, even
+    /// if other events have happened since it received that history.
     ElectSuccessor {
         shard: usize,
     },
@@ -107,7 +108,8 @@ pub enum Action {
         which: Which,
         ahead: u64,
     },
-    /// The adjudicator sets its timestamp lead and pushes a closed timestamp.
+    /// The adjudicator sets how far its timestamps run ahead of the clock (`lead`), and announces a
+    /// closed timestamp without being asked.
     Push {
         shard: usize,
         which: Which,
@@ -128,7 +130,8 @@ pub struct Instance {
     leadership: Leadership,
     awaits_leadership: bool,
     is_transferring: bool,
-    /// Appends that are not durable yet; `true` once the result was reported as unknown.
+    /// The appends that are not durable yet. The flag is `true` once the append's result has been
+    /// reported as unknown.
     pending: Vec<(u64, Arc<JournalEntry>, bool)>,
     results: Vec<(u64, Result<Position, JournalError>)>,
 }
@@ -154,12 +157,13 @@ pub struct Shard {
     pub leader: Instance,
     pub stale_leader: Option<Instance>,
     pub journal: Vec<Durable>,
-    /// The handover that the next leader may adopt.
+    /// The conflict history that the old leader has sent in a planned transfer, which the next
+    /// leader may adopt.
     handover: Option<Arc<Handover>>,
     clock_offset: i64,
 }
 
-/// A closed timestamp that some reader holds, with the term in which it was issued.
+/// A closed timestamp that has been given to a reader, with the Raft term in which it was issued.
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct HeldClosedTimestamp {
     pub term: u64,
@@ -175,7 +179,8 @@ pub struct Transaction {
     coordinator: Coordinator,
     started: bool,
     pub reported: Option<Outcome>,
-    /// Every outcome that any adjudicator has replied, whether or not the client received it.
+    /// Every outcome that any adjudicator has sent for this transaction, whether or not the client
+    /// received it.
     pub replied: Vec<Outcome>,
 }
 
@@ -203,7 +208,8 @@ pub struct World {
     outputs: Vec<Output>,
 }
 
-/// The start time, the length of a time step, and the ceiling stride.
+/// `START` is the model's initial time. Each time step adds `TIME_STEP`, and a leader raises its
+/// ceiling in steps of `STRIDE`.
 pub const START: u64 = 100;
 pub const TIME_STEP: u64 = 3;
 const STRIDE: u64 = 4;
@@ -224,7 +230,8 @@ pub fn config(mutation: Option<Mutation>) -> Arc<Config> {
 }
 
 impl World {
-    /// The initial state: every shard has a leader, with a ceiling one stride above the time.
+    /// Creates the initial state. Every shard has a leader, whose ceiling is `STRIDE` above the
+    /// current time.
     pub fn new(
         requests: &[CommitRequest],
         map: &ShardMap,
@@ -478,7 +485,8 @@ impl World {
             || self.transactions.iter().map(|one| one.replied.len()).sum::<usize>() != replies
     }
 
-    /// Steps an adjudicator, flushes it, and performs its outputs.
+    /// Feeds one input and then `Input::Flush` to an adjudicator's state machine, and carries out
+    /// the outputs.
     fn step(&mut self, shard: usize, which: Which, input: Input) {
         let now = self.reading(shard);
         let mut outputs = std::mem::take(&mut self.outputs);
@@ -497,7 +505,8 @@ impl World {
         match output {
             Output::Append { number, entry } => match which {
                 Which::Leader => self.shards[shard].leader.pending.push((number, entry, false)),
-                // Raft rejects appends from a deposed leader, which F1 relies on.
+                // Raft rejects appends from a deposed leader. The fencing property, F1, relies on
+                // this.
                 Which::Stale => {
                     let result = Err(JournalError::NotLeader { leader: None });
                     self.instance_mut(shard, which).results.push((number, result));
@@ -552,7 +561,8 @@ impl World {
         let mut hasher = Digest::default();
         (to, &message).hash(&mut hasher);
         let hash = hasher.finish();
-        // Keep one copy of equal messages. Duplication has its own action.
+        // Do not add a message that is already in the network. Duplicate delivery is modelled by a
+        // separate action.
         if self.network.iter().all(|envelope| envelope.hash != hash) {
             self.network.push(Arc::new(Envelope { hash, to, message }));
         }
@@ -615,8 +625,8 @@ impl World {
         self.step(shard, which, Input::Appended { number, result });
     }
 
-    /// Elects a successor after the first `surviving` pending appends have become durable. Returns
-    /// the predecessor.
+    /// Replaces the shard's leader. The old leader's first `surviving` pending appends become
+    /// durable before the election. Returns the old leader.
     fn succeed(
         &mut self,
         shard: usize,

@@ -11,19 +11,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Answered with the new status.
+    /// Changes the backup settings. The answer is the new backup status.
     Configure(SettingsChange),
-    /// Answered with a [`ClusterDigest`].
+    /// Asks for a hash of the cluster's rows. The answer is a [`ClusterDigest`].
     Digest,
-    /// Answered with the path of the archive's key file on this node, or null.
+    /// Asks for the path of the archive's key file on this node. The answer is the path, or null.
     KeyFile,
-    /// Answered when everything up to now can be restored.
+    /// Asks the node to bring its archive up to date. The node answers when everything committed so
+    /// far can be restored.
     Flush,
-    /// Answered with a [`Summary`].
+    /// Runs an operation on named snapshots. The answer is a [`Summary`].
     Run(Operation),
 }
 
-/// The cluster's row digest at one timestamp, which a restore of its archive must match.
+/// A hash of the cluster's rows at one timestamp. A restore of the cluster's archive to that
+/// timestamp must give the same hash.
 #[derive(Serialize, Deserialize)]
 pub struct ClusterDigest {
     pub archive: Location,

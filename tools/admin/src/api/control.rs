@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The control socket in the data directory. Only the node's user can connect.
 pub const SOCKET: &str = "control";
-/// The longest request or response.
+/// The size limit of one request or response on the control socket.
 pub const MAXIMUM_LINE_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -60,8 +60,8 @@ pub struct StatusDocument {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeEntry {
     pub node_id: u32,
-    /// `ready` for this node. For others `reachable` or `unreachable`, by the last connection
-    /// attempt.
+    /// `ready` for the reporting node. For any other node, `reachable` or `unreachable`, depending
+    /// on the last connection attempt.
     pub state: String,
     pub node_addr: String,
     pub sql_addr: String,
@@ -77,12 +77,13 @@ pub struct NodeEntry {
     pub tags: Vec<String>,
     /// The connection error, if the node is unreachable.
     pub problem: Option<String>,
-    /// The node that relays traffic to this one while the direct link is down.
+    /// The node through which traffic to this entry's node is relayed while the direct link is
+    /// down.
     pub relayed_through: Option<u64>,
     /// The node's storage shard: `all`, `none`, or `K/N`.
     #[serde(default)]
     pub share: String,
-    /// `None` while the node does not answer heartbeats.
+    /// The health of the node's disk. `None` while the node does not answer heartbeats.
     #[serde(default)]
     pub disk: Option<DiskHealth>,
     /// The round-trip time to the node. This field and the two clock fields are `None` while the
@@ -114,7 +115,7 @@ pub struct JournalEntry {
 pub struct StorageStatus {
     pub condition: String,
     pub size_bytes: u64,
-    /// Nanoseconds since the Unix epoch.
+    /// The storage's watermark, in nanoseconds since the Unix epoch.
     pub watermark: u64,
 }
 

@@ -130,7 +130,8 @@ impl Output {
 }
 
 fn print(line: &str) {
-    // If the reader has closed the pipe, as `head` does, the exit code still gives the result.
+    // Ignore write errors. If the reader has closed the pipe, as `head` does, the exit code still
+    // gives the result.
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 

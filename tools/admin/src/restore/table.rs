@@ -93,7 +93,8 @@ struct Source {
     archive: Archive,
     location: Location,
     key_file: Option<PathBuf>,
-    /// Whether this is the running cluster's own archive, so that both have the same object ids.
+    /// Whether this is the running cluster's own archive, in which case the archive and the cluster
+    /// use the same OIDs.
     is_own: bool,
 }
 
@@ -120,8 +121,8 @@ impl Source {
         }
         let archive = Archive::connect(&location, key_file.as_deref())?;
         let is_own = archive.cluster_id().to_string() == status.cluster_id;
-        // The archive of an idle database is extended only rarely. Ask the node to flush it,
-        // instead of waiting for the next manifest edit.
+        // While a database is idle, its archive is extended only at long intervals. Ask the node to
+        // bring the archive up to date now, instead of waiting for the next interval.
         if is_own
             && archive.idle_interval().is_some()
             && ask::<serde_json::Value>(&running, &Request::Flush).await.is_ok()
@@ -140,7 +141,8 @@ fn or_variable(given: Option<&String>, variable: &str) -> Option<String> {
     given.cloned().or_else(|| std::env::var(variable).ok().filter(|value| !value.is_empty()))
 }
 
-/// Blocks its thread at times: nothing else runs in this process.
+/// Restores the table `name`. At times this blocks its thread, which is acceptable because nothing
+/// else runs in this process.
 pub async fn run(name: &str, options: &RestoreOptions, table: &TableOptions) -> Result<(), Exit> {
     let (started, node) = (Instant::now(), LocalNode::at(&options.data_dir));
     let database = or_variable(table.database.as_ref(), "QUORATE_DATABASE")
@@ -152,7 +154,8 @@ pub async fn run(name: &str, options: &RestoreOptions, table: &TableOptions) -> 
         .or_else(|| or_variable(None, "PGPASSWORD"));
     let user = or_variable(table.user.as_ref(), "QUORATE_USER");
     let present = Database::new(endpoint, user, target_database);
-    // A wrong password or database is reported before any work is done.
+    // Test the connection first, so that a wrong password or database is reported before any work
+    // is done.
     drop(present.connect().await?);
     let source = Source::open(&node, options).await?;
     let at = resolve(&source.archive, &options.to).await?;

@@ -12,10 +12,10 @@ use super::{MAXIMUM_NODES, Ring};
 use super::{resources, series};
 use crate::host::{Host, Report};
 
-/// Reports up to this age are shared among browsers, so more browsers cause no more traffic between
-/// nodes.
+/// How long fetched node reports are reused. Browsers share them, so more browsers cause no more
+/// traffic between nodes.
 const MAXIMUM_AGE: Duration = Duration::from_millis(900);
-/// How many slots the charts wait for a node whose samples are late.
+/// How many sampling intervals the charts wait for a node whose samples are late.
 const MAXIMUM_DELAY_SLOTS: u64 = 2;
 
 #[derive(Default)]
@@ -71,7 +71,8 @@ impl Collector {
         resources::points(&self.rings, self.end(), seconds)
     }
 
-    /// The newest slot that all answering nodes have reported.
+    /// The newest sampling interval that all answering nodes have reported, but at most
+    /// `MAXIMUM_DELAY_SLOTS` behind the newest sample of any node.
     fn end(&self) -> u64 {
         let newest = self.rings.values().filter_map(Ring::newest_slot).max().unwrap_or(0);
         let answering = self.reports.iter().filter_map(|one| self.rings.get(&one.node));
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn replaced_nodes_do_not_grow_the_history() {
+    fn console_metrics_history_stays_bounded_when_nodes_are_replaced() {
         let mut collector = Collector::default();
         for node in 1..=MAXIMUM_NODES as u32 + 5 {
             collector.absorb(vec![report(node, node.into())]);

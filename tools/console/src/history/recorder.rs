@@ -4,29 +4,31 @@ use std::time::Duration;
 
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Resources, Ring, SLOTS, Sample, Usage};
 
-/// The samples of one node.
+/// Records the metrics samples of one node.
 pub struct Recorder {
     ring: Ring,
-    /// The last recorded slot, and the totals at its end.
+    /// The number of the last recorded sampling interval, and the counter totals at its end.
     previous: (u64, [f64; COUNTERS]),
-    /// The CPU time at the end of that slot.
+    /// The total CPU time at the end of the last recorded sampling interval.
     previous_cpu: Option<Duration>,
 }
 
 impl Recorder {
-    /// Counters start at zero, so the first sample includes everything since the process started.
+    /// Creates a recorder. It takes the previous counter values to be zero, so the first sample
+    /// includes everything since the process started.
     pub fn new(now: Duration) -> Recorder {
         let slot = now.div_duration_f64(INTERVAL) as u64;
         Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]), previous_cpu: None }
     }
 
-    /// How long after `now` the next slot ends. Times count from the Unix epoch.
+    /// The time from `now` until the next sampling interval ends. `now` is the time since the Unix
+    /// epoch.
     pub fn until_next_slot(now: Duration) -> Duration {
         INTERVAL - Duration::from_nanos((now.as_nanos() % INTERVAL.as_nanos()) as u64)
     }
 
-    /// Records the metrics, given in the Prometheus text format. If slots were missed, they share
-    /// the increase.
+    /// Records a sample from `metrics`, given in the Prometheus text format. If sampling intervals
+    /// were missed, the increase of each counter is divided among them.
     pub fn record(&mut self, now: Duration, metrics: &str, usage: Option<Usage>) {
         let slot = now.div_duration_f64(INTERVAL).round() as u64;
         if slot <= self.previous.0 {
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn recorder_loses_no_counts_in_first_missed_or_repeated_slots() {
+    fn metrics_recorder_loses_no_counts_in_first_missed_or_repeated_intervals() {
         let mut recorder = Recorder::new(INTERVAL * 10 - Duration::from_millis(1));
         for (slot, total) in [(10, 5), (11, 9), (11, 10), (14, 18)] {
             recorder.record(INTERVAL * slot, &writes(total), None);
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorder_keeps_one_hour_even_if_the_clock_jumps() {
+    fn metrics_recorder_keeps_one_hour_even_if_the_clock_jumps() {
         let mut recorder = Recorder::new(Duration::ZERO);
         for slot in [1, 2, u32::MAX] {
             recorder.record(INTERVAL * slot, &writes(0), None);
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn cumulative_buckets_become_counts() {
+    fn metrics_recorder_converts_cumulative_histogram_buckets_to_counts() {
         let totals = parse(
             "# TYPE quorate_txn_commit_seconds histogram\n\
              quorate_txn_commit_seconds_bucket{le=\"0.0001\"} 1\n\

@@ -18,18 +18,18 @@ pub struct Usage {
     pub disk_size_bytes: u64,
 }
 
-/// One node's use in one slot or period.
+/// One node's resource use during one sampling interval, or during a period of several intervals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
-    /// 100 is one fully used core.
+    /// The CPU use, where 100 means one fully used core.
     cpu_percent: f32,
     memory_bytes: f32,
     disk_percent: f32,
 }
 
 impl Resources {
-    /// Computes the use over the last `slots` slots. `cpu_before` is the CPU time at the start of
-    /// the first of them.
+    /// Computes the resource use over the last `slots` sampling intervals. `cpu_before` is the
+    /// total CPU time at the start of that period.
     pub(super) fn new(usage: Usage, cpu_before: Duration, slots: u64) -> Resources {
         let cores = usage.cpu.saturating_sub(cpu_before).div_duration_f32(INTERVAL) / slots as f32;
         let disk = usage.disk_used_bytes as f32 / usage.disk_size_bytes.max(1) as f32;
@@ -51,7 +51,7 @@ impl Resources {
     }
 }
 
-/// The nodes that have samples in one period.
+/// One point of the resource charts: the resource use of each node that has samples in one period.
 #[derive(Debug, Serialize)]
 pub struct ResourcePoint {
     /// The end of the period, in seconds since the Unix epoch.
@@ -59,7 +59,8 @@ pub struct ResourcePoint {
     nodes: BTreeMap<u32, Resources>,
 }
 
-/// The chart points for the `seconds` seconds that end with slot `end`.
+/// The resource chart's points for a period of `seconds` seconds that ends with sampling interval
+/// `end`.
 pub(super) fn points(rings: &BTreeMap<u32, Ring>, end: u64, seconds: u64) -> Vec<ResourcePoint> {
     let slots = (seconds / INTERVAL.as_secs()).clamp(1, SLOTS as u64);
     let width = slots.div_ceil(POINTS);
@@ -84,7 +85,7 @@ mod tests {
     use crate::history::{COUNTERS, Sample};
 
     #[test]
-    fn resource_points_are_per_node_and_skip_older_releases() {
+    fn resource_charts_are_per_node_and_skip_nodes_of_older_releases() {
         let ring = |last: u64, cpu_seconds: Option<u64>| {
             let resources = cpu_seconds.map(|seconds| {
                 let cpu = Duration::from_secs(seconds);

@@ -4,10 +4,12 @@ use serde::Serialize;
 
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS};
 
-/// The most points in a line. Longer ranges put several slots in a point.
+/// The maximum number of points in a chart line. For a longer time range, each point combines
+/// several sampling intervals.
 pub(super) const POINTS: u64 = 150;
 
-/// One point in time. Counts are per second; a latency is `None` if nothing was measured.
+/// One point of the throughput and latency charts. Counts are per second; a latency is `None` if
+/// nothing was measured.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Point {
     /// The end of the period, in seconds since the Unix epoch.
@@ -27,12 +29,12 @@ pub struct Point {
 #[derive(Clone, Default)]
 struct Period {
     sums: [f64; COUNTERS],
-    /// The first and last slot that any node has a sample of.
+    /// The first and the last sampling interval of this period for which any node has a sample.
     slots: Option<(u64, u64)>,
 }
 
-/// The chart points for the `seconds` seconds that end with slot `end`. Periods without any sample
-/// are left out.
+/// The chart points for a range of `seconds` seconds that ends with sampling interval `end`.
+/// Periods without any sample are left out.
 pub(super) fn points<'a>(
     rings: impl Iterator<Item = &'a Ring>,
     end: u64,
@@ -40,7 +42,7 @@ pub(super) fn points<'a>(
 ) -> Vec<Point> {
     let slots = (seconds / INTERVAL.as_secs()).clamp(1, SLOTS as u64);
     let (start, width) = (end.saturating_sub(slots), slots.div_ceil(POINTS));
-    // Periods are aligned to the epoch, so that a line keeps its shape while it scrolls.
+    // Align the periods to the Unix epoch, so that a chart line keeps its shape while it scrolls.
     let period_of = |slot: u64| (slot / width - start / width) as usize;
     let mut periods = vec![Period::default(); period_of(end) + 1];
     for sample in rings.flat_map(|ring| ring.after(start)).filter(|sample| sample.slot <= end) {
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn points_sum_all_nodes_and_keep_a_failed_nodes_history() {
+    fn chart_points_sum_all_nodes_and_keep_a_failed_nodes_history() {
         let rings = [ring(1..=5, 2.0), ring(1..=2, 20.0)];
         let found = points(rings.iter(), 4, 300);
         let writes: Vec<_> = found.iter().map(|point| (point.time, point.writes)).collect();

@@ -3,11 +3,11 @@
 use pg_client::{Diagnostic, Row, TransactionStatus};
 use serde::{Serialize, Serializer};
 
-/// Rows kept of each statement.
+/// The maximum number of rows that are kept of one statement's result.
 const MAXIMUM_ROWS: usize = 1_000;
-/// Bytes kept of all rows, column names and notices together.
+/// The limit on the total size of the rows, column names and notices that are kept.
 pub const MAXIMUM_BYTES: usize = 2 << 20;
-/// The memory of a value besides its text.
+/// The memory that one result value uses in addition to its text.
 const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
 /// The maximum number of results kept for a script. A longer script keeps its first results and its
 /// last one.
@@ -24,7 +24,7 @@ pub struct ServerMessage {
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// In characters of the request, from 1.
+    /// The position of the error in the SQL text, in characters, counted from 1.
     pub position: Option<u32>,
 }
 
@@ -126,7 +126,8 @@ impl Outcome {
         }
     }
 
-    /// After one omitted row all are omitted, so that what is shown is a prefix of the result.
+    /// Decides whether a row fits within the result limits. Once one row is omitted, all later rows
+    /// are omitted too, so that the rows shown are a prefix of the result.
     fn admit_row(&mut self, bytes: usize) -> bool {
         let Table { columns, rows, omitted_rows, .. } = &self.current;
         let has_room = !columns.is_empty() && *omitted_rows == 0 && rows.len() < MAXIMUM_ROWS;

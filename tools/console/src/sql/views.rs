@@ -1,5 +1,5 @@
-//! The statements behind the console's pages. They run as the role that signed in, so the server
-//! decides what it sees.
+//! The SQL statements behind the console's pages. They run as the role that signed in, so the
+//! server's privilege checks decide what the user sees.
 
 /// The settings of the connection that runs these statements. The search path keeps user-defined
 /// objects from shadowing the names that the statements use.
@@ -10,7 +10,7 @@ pub const SETTINGS: &[(&str, &str)] = &[
     ("TimeZone", "UTC"),
 ];
 
-/// `$1` is a process id.
+/// Statements that cancel or terminate the session whose process id is `$1`.
 pub const CANCEL: &str = "SELECT pg_cancel_backend($1::int) AS done";
 pub const TERMINATE: &str = "SELECT pg_terminate_backend($1::int) AS done";
 

@@ -50,7 +50,8 @@ impl Origin {
         self.control.data[index].fill(0);
     }
 
-    /// The result points into `self` and `buffer`.
+    /// Builds the message header for `recvmsg` or `sendmsg`. The header holds raw pointers into
+    /// `self` and `buffer`.
     fn message(&mut self, buffer: &mut libc::iovec) -> libc::msghdr {
         // SAFETY: a `msghdr` has only integers and pointers, for which zero is valid.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
@@ -82,7 +83,7 @@ impl ReplySocket {
         if code == 0 { Ok(ReplySocket(socket)) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Returns the number of bytes received.
+    /// Receives one datagram. Returns its length, and the addresses needed to reply to it.
     pub(super) async fn receive(&self, bytes: &mut [u8]) -> io::Result<(usize, Origin)> {
         let receive = || {
             // SAFETY: an `Origin` has only integers, for which zero is valid.

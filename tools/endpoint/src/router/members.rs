@@ -1,7 +1,7 @@
 //! Tracks the clusters of the global database, and the highest epoch among them.
 //!
-//! A cluster that the primary no longer lists has been removed. It may not know that, so its
-//! reports are ignored, even with a higher epoch.
+//! A cluster that the primary no longer lists has been removed. The cluster itself may not know
+//! that it was removed, so its reports are ignored, even if they have a higher epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Members {
     /// The highest epoch that each cluster has reported.
     epochs: BTreeMap<String, u64>,
-    /// The clusters that each cluster listed in its last report as the primary.
+    /// For each cluster that has reported as the primary, the clusters that it listed in its last
+    /// such report.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -23,8 +24,8 @@ impl Members {
         self.removed.contains(cluster)
     }
 
-    /// Applies the report of a node of `cluster`. Only a ready primary can remove clusters, because
-    /// other nodes may have an old list.
+    /// Updates the known clusters from the list that a node of `cluster` has reported. Only the
+    /// report of a ready primary can remove clusters, because other nodes may have an old list.
     pub(crate) fn observe(
         &mut self,
         cluster: &str,
@@ -51,8 +52,8 @@ impl Members {
         }
     }
 
-    /// Forgets the epoch of a cluster that reports another global id, because it never belonged to
-    /// this database.
+    /// Handles a cluster that reports another global database id: forgets its epoch, because it
+    /// never belonged to this database.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
         // A node that has not learned the global id yet gives its cluster's id instead.
         if global_id != cluster {

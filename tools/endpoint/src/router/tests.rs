@@ -171,7 +171,7 @@ fn readers_are_filtered_by_region_and_lag() {
 }
 
 #[test]
-fn tag_never_falls_back_to_untagged_nodes() {
+fn routing_by_tag_never_falls_back_to_untagged_nodes() {
     let mut fixture = primary_and_standby();
     let tag = || Service::Tag("batch".to_owned());
     fixture.report_node("a", Node { tags: vec!["batch".to_owned()], ..node("a", 2) }, Primary, 1);
@@ -181,7 +181,7 @@ fn tag_never_falls_back_to_untagged_nodes() {
 }
 
 #[test]
-fn foreign_node_changes_neither_epoch_nor_addresses() {
+fn router_ignores_epoch_and_addresses_from_a_node_of_another_database() {
     let mut fixture = primary_and_standby();
     let mut foreign = topology("x", Primary, 9, &[node("x", 1)]);
     foreign.global_id = "other".to_owned();
@@ -191,7 +191,7 @@ fn foreign_node_changes_neither_epoch_nor_addresses() {
 }
 
 #[test]
-fn node_with_two_addresses_counts_once() {
+fn router_counts_a_node_with_two_addresses_once() {
     let mut fixture = primary_and_standby();
     fixture.answer("seed:3", &topology("a", Primary, 1, &[node("a", 1)])).unwrap();
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
@@ -200,7 +200,7 @@ fn node_with_two_addresses_counts_once() {
 }
 
 #[test]
-fn wildcard_listener_is_reached_at_polled_host() {
+fn router_replaces_a_wildcard_sql_address_with_the_polled_host() {
     let mut fixture = Fixture::new(Preferences::default());
     let (sql_addr, http_addr) = (Some("0.0.0.0:1".to_owned()), "[::]:3".to_owned());
     let own = Node { sql_addr, http_addr, ..node("a", 1) };
@@ -210,7 +210,7 @@ fn wildcard_listener_is_reached_at_polled_host() {
 }
 
 #[test]
-fn unlisted_address_is_dropped_only_while_another_node_answers() {
+fn router_forgets_an_unlisted_address_only_while_another_node_answers() {
     let mut fixture = Fixture::new(Preferences::default());
     let is_polled = |fixture: &Fixture| fixture.router.addresses().any(|one| one == "a2:3");
     fixture.answer("a1:3", &topology("a", Primary, 1, &[node("a", 1), node("a", 2)])).unwrap();
@@ -251,7 +251,7 @@ fn removed_standby_gets_no_connections_even_if_promoted() {
 }
 
 #[test]
-fn epoch_of_independent_cluster_is_discarded() {
+fn router_discards_the_epoch_of_a_cluster_of_another_database() {
     let mut fixture = primary_and_standby();
     fixture.report("b", 1, Primary, 2);
     let mut independent = topology("b", Primary, 2, &[node("b", 1)]);

@@ -1,4 +1,4 @@
-//! Nodes that serve a topology and answer a startup message with their number.
+//! Mock nodes that serve a topology document, and answer a startup message with their node number.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub struct State {
     pub cancels: usize,
 }
 
-/// The only node of its cluster. Node N listens on 127.0.1.N.
+/// A mock node, which is the only node of its cluster. Node N listens on 127.0.1.N.
 pub struct Node {
     pub http_addr: String,
     pub state: watch::Sender<State>,
@@ -95,7 +95,7 @@ async fn serve_sql(
     }
 }
 
-/// Node 1 is the primary.
+/// Starts mock nodes: node 1 as the primary, and the others as its standbys.
 pub async fn primary_and_standbys(standbys: u8) -> Vec<Node> {
     let mut nodes = vec![Node::start(1, "primary").await];
     for number in 2..2 + standbys {

@@ -65,7 +65,7 @@ async fn switchover_holds_new_connections_and_closes_old_ones() {
 }
 
 #[tokio::test]
-async fn held_connection_times_out_with_57p03() {
+async fn proxy_connection_waiting_for_a_node_times_out_with_57p03() {
     let nodes = primary_and_standbys(0).await;
     nodes[0].set_role("switching", 1);
     let config = Config { hold: Duration::from_millis(50), ..config(&nodes) };
@@ -126,7 +126,7 @@ async fn oversized_startup_packet_closes_connection() {
 }
 
 #[tokio::test]
-async fn invalid_and_mixed_seeds_are_refused() {
+async fn endpoint_refuses_invalid_seed_addresses_and_seeds_of_different_databases() {
     let nodes = primary_and_standbys(1).await;
     nodes[1].state.send_modify(|state| state.global_id = "other");
     assert!(matches!(Endpoint::start(config(&nodes)).await, Err(Error::MixedSeeds { .. })));

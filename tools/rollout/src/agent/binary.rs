@@ -30,7 +30,8 @@ impl Hashes {
         self.0.borrow_mut().insert(binary.fingerprint, binary.sha256);
     }
 
-    /// `path` may be `/proc/PID/exe`, which stays readable after the file has been replaced.
+    /// Returns the binary at `path` with its hash. `path` may be `/proc/PID/exe`, which stays
+    /// readable after the file has been replaced.
     pub fn identify(&self, path: &Path) -> Result<Binary, String> {
         let identify = || -> std::io::Result<Binary> {
             if !path.metadata()?.is_file() {

@@ -16,7 +16,7 @@ use crate::command;
 use crate::files::failed;
 use crate::observation::ProcessId;
 
-/// A node drains for up to 60 s after SIGTERM.
+/// How long to wait for a node to exit after SIGTERM. The node may spend up to 60 s draining.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_POLL: Duration = Duration::from_millis(10);
@@ -29,16 +29,19 @@ pub fn executable(process: ProcessId) -> PathBuf {
     proc(process.pid, "exe")
 }
 
-/// The state letter, the number of threads and the identity.
+/// Reads `/proc/PID/stat`. Returns the process's state letter, its number of threads and its
+/// `ProcessId`.
 fn stat(pid: u32) -> Option<(String, u32, ProcessId)> {
     let text = std::fs::read_to_string(proc(pid, "stat")).ok()?;
-    // Fields are counted from the end of the name, which may contain spaces.
+    // Count the fields of `/proc/PID/stat` from the end of the process name, because the name may
+    // contain spaces.
     let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
     let id = ProcessId { pid, start_ticks: fields.get(19)?.parse().ok()? };
     Some((fields[0].to_owned(), fields[17].parse().ok()?, id))
 }
 
-/// A zombie with other threads counts as alive, because they may still hold its files and ports.
+/// Whether the process still exists. A zombie that has other threads left counts as alive, because
+/// those threads may still hold its files and ports.
 pub fn is_alive(process: ProcessId) -> bool {
     stat(process.pid)
         .is_some_and(|(state, threads, id)| id == process && (state != "Z" || threads > 1))
@@ -49,10 +52,10 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     id(one).is_some_and(|one| Some(one) == id(other))
 }
 
-/// The node that runs on a data directory.
+/// Finds the node process that runs on a data directory.
 ///
-/// The id in the lock file is trusted only if that process has the file open: it may be stale, or
-/// from another pid namespace.
+/// The process id in the directory's lock file is trusted only if that process has the file open,
+/// because the id may be stale or belong to another pid namespace.
 pub fn lock_holder(data_dir: &Path) -> Option<ProcessId> {
     let lock = data_dir.join("lock");
     let pid = std::fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
@@ -86,7 +89,7 @@ pub struct Launch {
     pub arguments: Vec<OsString>,
     pub environment: Vec<(OsString, OsString)>,
     pub directory: PathBuf,
-    /// Receives standard output and standard error.
+    /// The file that receives the node's standard output and standard error.
     pub log: PathBuf,
 }
 
@@ -135,7 +138,8 @@ impl Launch {
         self.environment.iter().find(|(own, _)| own == name).map(|(_, value)| value)
     }
 
-    /// The reason why the agent cannot replace this process with one that it starts itself.
+    /// The reason why the agent cannot stop this process and start a replacement itself, or `None`
+    /// if it can.
     pub fn obstacle(&self, process: ProcessId) -> Option<&'static str> {
         let pid = process.pid;
         let owner = proc(pid, "").metadata().map(|folder| folder.uid()).ok();
@@ -169,7 +173,8 @@ impl Launch {
                 .stdin(Stdio::null())
                 .stdout(log.try_clone()?)
                 .stderr(log)
-                // Ctrl-C on this command must not reach the node.
+                // Use a separate process group, so that Ctrl-C on this command does not reach the
+                // node.
                 .process_group(0)
                 .spawn()
         };

@@ -1,9 +1,9 @@
 //! Returns a cluster's upgraded nodes to their previous binaries.
 //!
-//! The cluster is unhealthy by assumption, so the order differs from an upgrade's. Nodes that are
-//! down are restarted first and without waiting, because the quorum may need all of them. Nodes
-//! that still serve follow one at a time, and never at the cost of the quorum. Draining is tried,
-//! but a broken binary may be unable to commit it.
+//! A rollback assumes that the cluster is unhealthy, so its order differs from an upgrade's. Nodes
+//! that are down are restarted first and without waiting, because the quorum may need all of them.
+//! Nodes that still serve are then restarted one at a time, and only if the quorum survives. The
+//! rollback tries to drain each node first, but a broken binary may be unable to commit the drain.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::health;
 use crate::observation::{Binary, Observation};
 use crate::progress::Phase;
 
-/// A short `timeout` in the policy is meant to detect a broken binary soon. It must not cut a
-/// rollback short.
+/// The minimum timeout during a rollback. A policy may set a short `timeout` to detect a broken
+/// binary quickly, but that must not make a rollback give up early.
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Upgrade {
@@ -60,8 +60,8 @@ impl Upgrade {
         if is_late { self.blocked(context, &problem) } else { context.wait(&problem) }
     }
 
-    /// The reason why `next` must not be stopped now or, without a next node, why the rollback is
-    /// not complete.
+    /// Explains why the node `next` must not be stopped now. If `next` is `None`, explains why the
+    /// rollback is not complete yet. Returns `None` if there is no obstacle.
     fn obstacle(&self, context: &Context<'_>, next: Option<&Observation>) -> Option<String> {
         let view = context.view;
         let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());

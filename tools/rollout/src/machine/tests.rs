@@ -49,16 +49,16 @@ fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
     assert_eq!(fleet.versions, [1; 4]);
 }
 
-/// Kills the first run at the kill check with index `point`, and runs the rollout again. Returns
-/// `None` if the first run ended before that check.
+/// Runs a rollout, kills it at its `point`-th opportunity to be killed, and runs it again. Returns
+/// `None` if the first rollout ended before that point.
 fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     let (mut fleet, mut chances) = (Fleet::new(defect), 0..);
     let rollout = fleet.prepare(NEW).expect("accepted");
     if fleet.drive(rollout, |_| chances.next() == Some(point)).is_some() {
         return None;
     }
-    // After a completed rollback the second run would start from the beginning, which other tests
-    // cover.
+    // Skip the case in which the rollback has already completed. A second rollout would then start
+    // from the beginning, which other tests cover.
     let clusters = &fleet.saved.as_ref()?.clusters;
     (clusters["dev-a"].state() != "rolled_back").then_some(())?;
     let outcome = fleet.run();
@@ -66,7 +66,7 @@ fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
 }
 
 #[test]
-fn rings_upgrade_in_order_respecting_bake_time_and_windows() {
+fn rollout_upgrades_rings_in_order_respecting_bake_time_and_maintenance_windows() {
     let mut fleet = Fleet::new(Defect::None);
     assert_eq!(fleet.run(), Outcome::Done);
     assert_upgraded(&fleet);
@@ -103,7 +103,7 @@ fn rollout_resumes_after_kill_at_any_step() {
 }
 
 #[test]
-fn closing_window_pauses_rollout_between_nodes() {
+fn end_of_maintenance_window_pauses_rollout_between_nodes() {
     let mut fleet = Fleet::new(Defect::None);
     fleet.policy.rings[2].schedule.windows = vec!["Tue 02:00-02:01".parse().expect("a window")];
     fleet.policy.gates.settle = Duration::from_secs(40);
@@ -129,7 +129,7 @@ fn rollback_blocks_rather_than_lose_quorum() {
 }
 
 #[test]
-fn abort_at_any_step_restores_first_ring() {
+fn rollout_abort_at_any_step_restores_the_old_binary() {
     for point in 0.. {
         let (mut fleet, mut chances) = (Fleet::new(Defect::None), 0..);
         fleet.drive(fleet.prepare(NEW).expect("accepted"), |_| chances.next() == Some(point));

@@ -29,7 +29,7 @@ impl Context<'_> {
     }
 }
 
-/// A timer that starts at its first reading.
+/// A timer that starts at the first call of `elapsed`.
 #[derive(Default)]
 pub struct Timer(Option<Time>);
 
@@ -39,7 +39,8 @@ impl Timer {
     }
 }
 
-/// In-memory state that is reset by each change of phase or stage, and lost in an interruption.
+/// The timers and the last error of a cluster's current upgrade stage. They are reset by each
+/// change of phase or stage, and are not saved, so an interruption loses them.
 #[derive(Default)]
 pub struct Attempt {
     pub stage: Timer,
@@ -54,7 +55,7 @@ pub struct Upgrade {
     position: usize,
     pub(super) progress: ClusterProgress,
     pub(super) attempt: Attempt,
-    /// Nodes that the rollback has restarted in this run.
+    /// The nodes that the rollback has restarted since this command started.
     pub(super) restored: BTreeSet<u32>,
     pub(super) restore_error: Option<String>,
 }
@@ -109,7 +110,8 @@ impl Upgrade {
         }
     }
 
-    /// Counts the exits of upgraded nodes. Returns the cause if the crashes exceed the limit.
+    /// Counts the process exits and the session or query processor crashes of upgraded nodes.
+    /// Returns a description of the cause if their sum exceeds `max_crashes`.
     fn crashes(&mut self, context: &Context<'_>) -> Option<String> {
         let (mut crashes, mut cause) = (0, None);
         for node in context.view.observed() {
@@ -134,7 +136,7 @@ impl Upgrade {
             .then(|| cause.unwrap_or_else(|| "too many nodes exited".to_owned()))
     }
 
-    /// Checks the gates while no node is being restarted; `None` if they pass.
+    /// Runs the health checks while no node is being restarted. Returns `None` if they pass.
     pub fn watch(&mut self, context: &Context<'_>) -> Option<Step> {
         if let Some(reason) = self.crashes(context) {
             return Some(self.failed(context, reason));
@@ -211,8 +213,8 @@ impl Upgrade {
             .then(|| self.act(node.identity.node_id, Operation::Hold))
     }
 
-    /// In this and the other stages, an error is a transient problem: the stage is retried until
-    /// its timeout.
+    /// The stage that drains a node before its restart. As in the other stages, an error means a
+    /// transient problem, and the stage is retried until its timeout.
     fn drain(&mut self, context: &Context<'_>, node: &Observation) -> Result<Step, String> {
         let id = node.identity.node_id;
         if let Some(problem) = health::of_cluster(context.view, context.gates, Some(id)) {
@@ -249,7 +251,8 @@ impl Upgrade {
             return Err(format!("node {id} runs {}", other.binary));
         }
         match health::of_node(node) {
-            // The agent started this process, so no service manager will restart it.
+            // The node has exited, so fail at once. The agent started this process, and no service
+            // manager will restart it.
             Some(problem) if node.exit.is_some() => return Ok(self.failed(context, problem)),
             Some(problem) => return Err(problem),
             None => {}

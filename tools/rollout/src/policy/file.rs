@@ -1,4 +1,5 @@
-//! The TOML form of a policy. Values are checked while they are read, so that errors have a line.
+//! The TOML form of a policy. Values are validated during parsing, so that errors can name the
+//! line.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -18,7 +18,7 @@ const SEARCH_DAYS: usize = 15;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The days on which it opens, from Monday.
+    /// The weekdays on which the window opens, starting with Monday.
     days: [bool; 7],
     start_minute: u32,
     length_minutes: u32,
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_follow_days_midnight_and_daylight_saving() {
+    fn maintenance_windows_handle_weekdays_midnight_and_daylight_saving() {
         // 2026-03-27 is a Friday. Berlin skips 02:00 to 03:00 on the 29th.
         for (window, zone, now, expected) in [
             ("Mon-Fri 22:00-02:00", "UTC", "03-28T01:59:59", "03-28T01:59:59"),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_windows_are_refused() {
+    fn malformed_maintenance_windows_are_refused() {
         for text in [
             "",
             "Sat",

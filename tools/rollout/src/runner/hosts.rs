@@ -19,7 +19,8 @@ const UNEXPECTED: &str = "the agent gave an unexpected answer";
 
 pub struct Hosts<'a, A> {
     local: &'a Agent<A>,
-    /// The binary last seen on each node, by cluster name and position.
+    /// The binary last seen on each node, keyed by the cluster's name and the node's position in
+    /// the policy.
     binaries: RefCell<HashMap<(String, usize), Binary>>,
 }
 
@@ -37,14 +38,16 @@ impl<'a, A: NodeApi> Hosts<'a, A> {
         let input = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
         let arguments = [&agent[..], &[SUBCOMMAND.to_owned()]].concat();
         let answer = command::succeed(&arguments, &input, timeout).await.and_then(|output| {
-            // A login script may print before the agent does.
+            // Parse only the last line, because a login script on the remote host may print
+            // something before the agent does.
             let last = output.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
             serde_json::from_slice(last.unwrap_or_default()).map_err(|_| UNEXPECTED.to_owned())?
         });
         answer.map_err(|reason| format!("{}: {reason}", agent.join(" ")))
     }
 
-    /// The binary at `path`, which must be the same on every host.
+    /// Asks every host for the hash and release of the binary at `path`. Fails unless it is the
+    /// same on every host.
     pub async fn inspect(&self, policy: &Policy, path: &Path) -> Result<(Binary, Release), String> {
         let (mut first, mut asked): (Option<(Binary, Release)>, _) = (None, BTreeSet::new());
         for cluster in &policy.clusters {

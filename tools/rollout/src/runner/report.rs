@@ -15,9 +15,9 @@ pub enum Conclusion {
     DryRun,
     /// The policy is malformed.
     Invalid,
-    /// Nothing was changed.
+    /// The rollout was refused before it changed anything.
     Refused,
-    /// A gate failed.
+    /// The rollout stopped because a health check failed.
     Stopped,
     Aborted,
     Blocked,
@@ -31,7 +31,7 @@ pub struct Report {
     pub message: String,
     sha256: Option<String>,
     clusters: Vec<ClusterReport>,
-    /// Only for a dry run.
+    /// The steps that the rollout would take. Filled only in a dry run.
     pub plan: Vec<String>,
 }
 
@@ -78,7 +78,8 @@ impl Report {
     }
 }
 
-/// The steps of a dry run, in order. Window times assume that restarts take no time.
+/// Describes the steps that the rollout would take, in order, for a dry run. The times given for
+/// maintenance windows assume that restarts take no time.
 pub fn plan(
     policy: &Policy,
     progress: &Progress,

@@ -24,8 +24,8 @@ async fn logins_see_role_changes_from_other_nodes_and_work_without_quorum() {
     }
 
     servers[..2].iter().for_each(|server| server.signal(Signal::STOP));
-    // Without a quorum, the node can still check logins until its clock passes the timestamps that
-    // were closed in advance. So poll until it reports 57P03.
+    // Poll until the login fails with 57P03. Without a quorum, the node can still check logins for
+    // a while, until its clock passes the timestamps that were closed in advance.
     let unverifiable = || async {
         log_in(&servers[2], "unknown", "postgres").await.err().filter(|code| code == "57P03")
     };

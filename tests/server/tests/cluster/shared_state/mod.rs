@@ -52,7 +52,7 @@ async fn wait_for(client: &Client, sql: &str, expected: &str) {
     assert!(found.await.is_some(), "{sql} never gave {expected}");
 }
 
-/// A session, or the SQLSTATE of the refusal.
+/// Logs in, and returns the session or the SQLSTATE of the login error.
 async fn log_in(server: &Server, user: &str, database: &str) -> Result<Client, String> {
     let connected = connect_as(server, config(server).user(user).dbname(database)).await;
     connected.map_err(|error| sqlstate(&error))

@@ -136,7 +136,7 @@ async fn open_transaction_merges_its_own_grants_with_concurrent_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_grant_does_not_expose_the_snapshots_old_definitions() {
+async fn later_grant_does_not_expose_old_definitions_to_an_open_transaction() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     for (query, change) in TIGHTENED {

@@ -9,7 +9,7 @@ use super::{TIMEOUT, isolated, run, value};
 
 const CLEANUPS: &str = "quorate_temporary_table_cleanups_total";
 
-/// Waits until the only session of the node has moved since this call.
+/// Waits until the node's only session has moved to another query processor.
 fn wait_for_move(server: &Server) {
     tests::server::wait_for_increase(server, "quorate_session_moves_total", 1);
 }
@@ -38,8 +38,8 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
-    // Registers another row shape first, so that the shape of `pairs` would get a different id in a
-    // new process.
+    // Use another anonymous record type first. The record type in `pairs` then has an id that
+    // differs from the one a new query processor would assign to it.
     run(&client, "select to_json(s) from (select 1 as earlier) s").await;
     run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");

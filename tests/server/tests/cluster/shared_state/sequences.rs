@@ -31,7 +31,8 @@ async fn setval_restart_and_last_value_apply_on_all_nodes() {
         assert_eq!(failure(user, "insert into t default values").await, "40001");
         run(user, "rollback").await;
         assert_eq!(value(user, last).await, "1|f");
-        // An autocommit INSERT would draw another value each time its commit is retried.
+        // Use an explicit transaction, because an autocommit INSERT would draw another sequence
+        // value each time its commit is retried.
         let insert = "begin; insert into t default values returning id; rollback";
         assert_eq!(value(user, insert).await, "1");
     }

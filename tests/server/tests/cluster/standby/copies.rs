@@ -103,7 +103,7 @@ async fn moved_primary_keeps_its_standby_after_confirm_move() {
 }
 
 #[test]
-fn confirm_move_clears_the_copy_state_of_a_started_copy() {
+fn confirm_move_accepts_a_data_directory_already_started_as_a_copy() {
     let mut original = Server::start(single());
     original.stop();
     let mut moved = copy_of(&original, single());

@@ -170,7 +170,8 @@ async fn large_transaction_is_replicated_or_exported_atomically() {
     let update = |client: tokio_postgres::Client| {
         tokio::spawn(async move { client.batch_execute("update t set n = n + 1").await })
     };
-    // Polls without a pause, to catch the transaction while its rows are being moved.
+    // Poll without a pause, to read while the large transaction's staged rows are being moved into
+    // the table.
     let until_sum = async |server: &Server, before: &str, after: &str| {
         let (client, begun) = (connect(server).await, std::time::Instant::now());
         while let [sum] = &rows(&client, "select sum(n) from t").await[..]

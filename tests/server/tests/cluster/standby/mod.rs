@@ -12,12 +12,13 @@ mod switchover;
 use tests::connect::connect;
 use tests::{Options, Server};
 
-/// Two shards still exercise multi-shard commits, at half the cost of the default.
+/// Options with two adjudicator shards, which still exercise multi-shard commits at half the cost
+/// of the default.
 fn small() -> Options {
     Options::adjudicators(2)
 }
 
-/// Retries 40001, which a change of leader causes.
+/// Runs `sql`, and retries after error 40001, which a change of journal leader can cause.
 async fn run(server: &Server, sql: &str) {
     let client = connect(server).await;
     let attempt = || async {

@@ -1,4 +1,5 @@
-//! Standbys that lose their primary: by their own removal, or because its disk is wiped.
+//! Standbys that lose their primary, either because they are removed from the global database or
+//! because the primary's disk is wiped.
 
 use serde_json::Value;
 use tests::global;

@@ -1,5 +1,5 @@
-//! Replays the export of lost commits on the new primary, and compares the result with the old
-//! primary.
+//! After a failover, replays the exported commits that the new primary never received, and compares
+//! the result with the old primary.
 
 use std::path::Path;
 
@@ -138,8 +138,8 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
     None
 }
 
-/// Sets `replay.overwrite`, so that table rewrites exported after garbage collection may change
-/// existing values.
+/// Sets `replay.overwrite` in each transaction of the script, so that a table rewrite that was
+/// exported after garbage collection may overwrite existing values when it is replayed.
 fn overwriting(script: &str) -> String {
     script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
 }
@@ -147,7 +147,8 @@ fn overwriting(script: &str) -> String {
 /// Waits until the table's current row versions are garbage collected, so that an export cannot
 /// read them. Repeats `write` meanwhile.
 async fn collect_versions(server: &Server, table: &str, write: &str) {
-    // A session that keeps reading one snapshot keeps it pinned.
+    // Use a new connection for each historical read, because a session that keeps reading one
+    // snapshot pins it against garbage collection.
     let end = rows(&connect(server).await, "select now()").await.remove(0);
     let past = format!("select from {table} as of system time '{end}'");
     let is_collected = || async {
@@ -158,9 +159,10 @@ async fn collect_versions(server: &Server, table: &str, write: &str) {
     assert_eq!(tests::connect::sqlstate(&error), "72000");
 }
 
-/// Fails over to the stopped standby, and returns the script and the JSON lines.
+/// Fails over to the stopped standby, and exports the commits that it missed. Returns the export as
+/// an SQL script and as JSON lines.
 fn export(old: &mut Server, new: &mut Server) -> (String, String) {
-    // A clean stop makes the garbage collection durable.
+    // Stop the old primary cleanly, so that the results of its garbage collection are durable.
     old.stop();
     new.restart();
     global::failover(new);
@@ -173,8 +175,9 @@ fn export(old: &mut Server, new: &mut Server) -> (String, String) {
     (script, json)
 }
 
-/// Loses [`LOST`] in a failover, replays the export and returns its changes. With `is_late`, old
-/// row versions are garbage collected before the export.
+/// Makes a failover lose the transactions in [`LOST`], replays their export on the new primary, and
+/// returns the exported changes. With `is_late`, old row versions are garbage collected before the
+/// export.
 async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     let options = small().with(&["--transaction-memory", "48KiB"]);
     let retention = if is_late { "1s" } else { "1h" };
@@ -224,19 +227,19 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_reproduces_the_old_primarys_rows() {
+async fn lost_commit_replay_reproduces_the_old_primarys_rows() {
     let changes = lose_and_replay(false).await;
     assert!(changes.iter().any(|change| change["old"]["se lect"] == "single"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_works_for_an_export_after_version_retention() {
+async fn lost_commit_replay_works_after_old_row_versions_are_collected() {
     let changes = lose_and_replay(true).await;
     assert!(changes.iter().any(|change| change["ctid"].is_string()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_of_a_rewrite_stops_before_deleting_newer_rows() {
+async fn lost_commit_replay_of_a_table_rewrite_stops_before_deleting_newer_rows() {
     for retention in ["1h", "1s"] {
         let mut old = Server::start(small().with(&["--version-retention", retention]));
         run(
@@ -266,7 +269,7 @@ async fn replay_of_a_rewrite_stops_before_deleting_newer_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_of_a_late_rewrite_stops_before_overwriting_newer_values() {
+async fn lost_commit_replay_of_a_rewrite_after_gc_stops_before_overwriting_newer_values() {
     let mut old = Server::start(small().with(&["--version-retention", "1s"]));
     let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
                   create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
@@ -306,7 +309,7 @@ async fn replay_of_a_late_rewrite_stops_before_overwriting_newer_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_of_a_late_export_stops_at_a_load_begun_before_the_fork() {
+async fn lost_commit_replay_after_gc_stops_at_a_bulk_load_begun_before_the_fork() {
     let options = ["--version-retention", "1s", "--concurrency", "locking"];
     let mut old = Server::start(small().with(&options));
     run(&old, "create table other (v int)").await;

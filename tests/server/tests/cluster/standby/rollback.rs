@@ -29,13 +29,14 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
         if status["error"].to_string().contains("the timelines have diverged") {
             return status["lag_seconds"].is_null().then_some(true);
         }
-        // The standby does not always diverge. A slow start may append so many ceiling entries that
-        // its checkpoint is on the primary's new history too. It must then have all rows.
+        // The standby does not always diverge. If the primary starts slowly, it may append so many
+        // ceiling entries that the standby's checkpoint also matches its new history. In that case
+        // the standby must have all rows.
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
-        // The standby remembers the divergence: after a restart without the primary, its lag is
-        // still reported as null.
+        // The standby must remember that it has diverged: after it restarts while the primary is
+        // down, it must still report its lag as null.
         primary.kill();
         standby.kill();
         standby.restart();
@@ -63,8 +64,8 @@ async fn diverged_standby_keeps_its_rows_after_journal_trimming() {
     standby.kill();
 
     let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
-    // Each start begins a small WAL segment, so a restart lets the test exceed the retention
-    // without filling a large one.
+    // Restart the primary halfway. Each start begins a new, small WAL segment, so the test can
+    // exceed the retention limit without filling a large segment.
     for round in 0..20 {
         run(&primary, rewrite).await;
         if round == 10 {

@@ -21,8 +21,8 @@ fn assert_ended(wire: &mut Wire) {
     assert!(wire.receive().is_none());
 }
 
-/// Opens sessions on `node`, a member of the primary cluster, then switches over and checks which
-/// are terminated.
+/// Opens sessions on `node`, a member of the primary cluster, then switches over to the standby and
+/// checks which sessions are terminated.
 async fn switch_over(node: &Server, standby: &Server) {
     catch_up(node, standby).await;
     let mut on_standby = session(standby, "select pg_advisory_lock(9); unlisten *");

@@ -33,7 +33,7 @@ async fn standby_replicates_rows_ddl_roles_and_deltas_and_rejects_writes() {
     ] {
         run(&primary, sql).await;
     }
-    // A kill must neither repeat nor drop a delta.
+    // Kill the standby halfway through the updates. It must still apply each delta exactly once.
     for round in 0..60 {
         holder.batch_execute("update page set hits = hits + 1 where id < 5").await.expect("adds");
         if round == 30 {
@@ -137,8 +137,8 @@ async fn standby_behind_the_trimmed_journals_reseeds_and_catches_up() {
     let mut standby = global::standby(&primary, small());
     standby.kill();
     let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
-    // Each start begins a small WAL segment, so a restart lets the test exceed the retention
-    // without filling a large one.
+    // Restart the primary halfway. Each start begins a new, small WAL segment, so the test can
+    // exceed the retention limit without filling a large segment.
     for round in 0..20 {
         run(&primary, rewrite).await;
         if round == 10 {
@@ -204,7 +204,7 @@ async fn standby_seeds_from_the_archive_and_backups_survive_a_switchover() {
     assert!(refused.contains("wrong cluster"), "{refused}");
 }
 
-/// The log of a node that must refuse to start.
+/// Starts a node that must refuse to start, and returns its log.
 fn refusal(mut server: Server) -> String {
     let had_identity = server.data_directory().join("quorate.json").exists();
     server.spawn();
@@ -270,8 +270,8 @@ async fn standby_rejects_historical_reads_during_its_seeding_interval() {
     tests::wait::poll(global::LIMIT, has_restarted).expect("it seeds");
     catch_up(&primary, &standby).await;
 
-    // Seeding takes two commits and a round trip, so it spans at least one of the 500 µs steps
-    // below.
+    // Seeding takes two commits and a round trip, so at least one of the timestamps read below,
+    // which are 500 µs apart, falls within it.
     let (client, ended) = (connect(&standby).await, now().await);
     let read = async |micros| {
         client.batch_execute(&format!("select * from t as of system time {micros}000")).await

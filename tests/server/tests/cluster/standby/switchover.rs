@@ -1,4 +1,4 @@
-//! Planned changes of the primary.
+//! Tests of switchover, the planned change of the primary cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -147,7 +147,8 @@ async fn check_covers_nested_domain_constraints() {
         alter domain d add constraint unproven check (value > 9) not valid";
     rows(&client, setup).await;
     assert_intact(&server);
-    // As in PostgreSQL, an empty subquery yields a NULL that already has the domain's type.
+    // As in PostgreSQL, an empty subquery yields a NULL that already has the domain's type, so this
+    // insert bypasses the domain's constraints.
     rows(&client, "insert into t (required) values ((select required from t where false))").await;
     rows(&client, DAMAGE[1]).await;
     let violation = |column| {

@@ -1,4 +1,5 @@
-//! `quorate check` reports no false damage beside writers and DDL, on each kind of node.
+//! `quorate check` reports no false damage while writers and DDL run concurrently, on each kind of
+//! node.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Runs the same queries on PostgreSQL 16, to compare results, `[grows]` marks and times.
+//! Runs the growth tests' queries on PostgreSQL 16 too. Compares the results and the times, and
+//! checks which queries are marked `[grows]`, meaning that they read more rows as the tables grow.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
 use std::fs::{self, Permissions};
@@ -14,10 +15,11 @@ use super::queries::{self, Query};
 use super::session::{Form, Session};
 use super::{SIZES, grows, loaded};
 
+/// The user id of `nobody`. If the test runs as root, it starts PostgreSQL as this user, because
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
-/// The executions per timed query. A prepared statement may switch to a generic plan after five, so
-/// the median reflects the plan that it settles on.
+/// How often each timed query is executed. A prepared statement may switch to a generic plan after
+/// five executions; with this many, the median reflects the plan that it finally uses.
 const TIMED_RUNS: usize = 15;
 
 struct Postgres {
@@ -67,7 +69,7 @@ impl Drop for Postgres {
 }
 
 #[test]
-fn answers_and_growth_marks_agree_with_postgresql() {
+fn growth_query_results_and_rows_read_scaling_match_postgresql() {
     let node = Server::start(Options::default());
     let queries = queries::all();
     if let Ok(rows) = std::env::var("GROWTH_TIME_ROWS") {

@@ -70,7 +70,7 @@ impl Query {
         self.simple.to_lowercase().starts_with("declare")
     }
 
-    /// Whether it has an ORDER BY outside of all parentheses.
+    /// Whether the query has an ORDER BY outside of all parentheses.
     pub fn is_ordered(&self) -> bool {
         let sql = self.simple.to_lowercase();
         sql.match_indices("order by")

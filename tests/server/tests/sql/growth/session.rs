@@ -7,10 +7,11 @@ use tests::wire::{Message, Wire, errors, frontend, values};
 
 use super::queries::{self, Query};
 
-/// Loading a million rows takes minutes.
+/// The time limit for a response. It is long because loading a million rows takes minutes.
 const READ_LIMIT: Duration = Duration::from_secs(3_600);
-/// Counts the rows that a cursor has read, because EXPLAIN ANALYZE would run the cursor to its end.
-/// The table statistics are exact, since nothing else reads these tables meanwhile.
+/// A query that counts the rows which a cursor has read. EXPLAIN ANALYZE cannot be used, because it
+/// would run the cursor to its end. The table statistics give an exact count, since nothing else
+/// reads these tables meanwhile.
 const CURSOR_COUNT: &str = "SELECT sum(seq_tup_read + coalesce(idx_tup_fetch, 0))
     FROM pg_stat_user_tables WHERE schemaname = current_schema()";
 /// Counts the rows and index entries that PostgreSQL has read in the current transaction.
@@ -49,7 +50,7 @@ impl Session {
         }
     }
 
-    /// The rows and index entries that Quorate reads, and its plan.
+    /// The number of rows and index entries that Quorate reads for the query, and the query's plan.
     pub fn rows_read(&mut self, query: &Query, form: Form, rows: u64) -> (u64, String) {
         if query.is_cursor() {
             return (self.counted_by(CURSOR_COUNT, query, rows), query.simple.clone());
@@ -115,7 +116,8 @@ impl Session {
         times[runs / 2]
     }
 
-    /// Selects the tables, and prepares the query as `q` if the form asks for it.
+    /// Runs `body` against the set of tables that has `rows` rows. If `form` asks for a prepared
+    /// statement, first prepares the query as `q`.
     fn with_statement<T>(
         &mut self,
         query: &Query,

@@ -1,4 +1,5 @@
-//! An index equals its table after a rollback, a REINDEX and a backfill under writers.
+//! An index matches its table after a rollback, after a REINDEX, and after a backfill with
+//! concurrent writers.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

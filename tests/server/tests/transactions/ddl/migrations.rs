@@ -1,4 +1,5 @@
-//! Migrations finish under steady writers, and are safe when their lease ends.
+//! Schema migrations finish while other sessions keep writing, and stay correct if their DDL lease
+//! expires.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -136,7 +137,7 @@ async fn ddl_lease_blocks_only_commits_on_its_tables_until_rollback() {
 }
 
 #[tokio::test]
-async fn new_dependent_conflicts_with_drop_but_not_other_dependents() {
+async fn creating_a_dependent_object_conflicts_with_drop_but_not_with_other_creates() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create schema s; create table t (n int)").await;

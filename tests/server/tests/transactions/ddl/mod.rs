@@ -1,4 +1,4 @@
-//! DDL beside writes and other DDL.
+//! Tests of DDL that runs concurrently with writes and with other DDL.
 
 #![allow(clippy::print_stdout, reason = "the race test prints its replay command")]
 

@@ -1,4 +1,5 @@
-//! The schema of the race test, and one transaction for each kind of DDL and of write.
+//! The schema that the DDL race test uses, and one sample transaction for each kind of DDL and each
+//! kind of write.
 
 pub const SETUP: &str = "
     create schema s; create schema spare; create role visitor; create role crew;

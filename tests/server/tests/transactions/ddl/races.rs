@@ -20,11 +20,11 @@ use super::operations::{DDL, SETUP, TEARDOWN, WRITES};
 use super::run;
 
 const SAMPLE: usize = 40;
-/// A step that runs longer than this is assumed to be blocked by the other transaction. A wrong
-/// guess only changes the interleaving.
+/// A statement that runs longer than this is assumed to be blocked by the other transaction. If
+/// that assumption is wrong, the test only runs a different interleaving.
 const BLOCKED: Duration = Duration::from_millis(60);
 
-/// Everything that the operations can change, without OIDs.
+/// A query that lists all catalog state which the racing transactions can change, without OIDs.
 const CATALOG: &str = "
     select concat_ws(' ', oid::regclass, relnamespace::regnamespace, relkind, relacl,
         pg_get_expr(relpartbound, oid), obj_description(oid, 'pg_class'),
@@ -120,7 +120,8 @@ async fn play(race: Race, one: &Client, two: &Client) -> Vec<&'static str> {
     first.then_some(race.first).into_iter().chain(second.then_some(race.second)).collect()
 }
 
-/// The state after running `order` alone; `None` if that fails.
+/// Runs the transactions of `order` one after the other, returns the resulting database state, and
+/// rolls everything back. Returns `None` if a statement fails.
 async fn serial(client: &Client, order: &[&str]) -> Option<Vec<String>> {
     if !succeeds(client, &format!("begin; {SETUP}; {}", order.join(";"))).await {
         return None;
@@ -164,7 +165,7 @@ async fn run_races() {
         let mut order = play(race, &one, &two).await;
         outcomes[order.len()] += 1;
         let found = state(&two).await;
-        // pg_dump runs only if two DDL transactions committed. Only then can the catalog be in a
+        // Run `pg_dump` only if two DDL transactions committed. Only then can the catalog be in a
         // state that no single transaction produces.
         if order.iter().filter(|sql| DDL.contains(sql)).count() == 2 && race.order == Order::Second
         {

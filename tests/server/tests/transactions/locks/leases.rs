@@ -17,7 +17,7 @@ fn short_lease(options: Options) -> Options {
 async fn increment(server: &Server) {
     let client = connect(server).await;
     let updating = async {
-        // A shard may be without a leader for a moment.
+        // Retry, because a shard may be without a leader for a moment.
         while let Err(error) = client.batch_execute("update t set n = n + 1").await {
             assert!(["40001", "57P03"].contains(&sqlstate(&error).as_str()), "{error:?}");
         }

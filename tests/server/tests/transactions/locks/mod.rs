@@ -18,7 +18,8 @@ use tests::script::{Protocol, Script, deviations};
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
-/// For conditions that must become true, on a busy machine.
+/// The time limit for conditions that must become true. It is generous because the machine may be
+/// busy.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn locking(options: Options) -> Options {

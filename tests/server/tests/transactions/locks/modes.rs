@@ -41,7 +41,7 @@ async fn write_skew_is_refused_exactly_when_show_says_serializable() {
 }
 
 #[tokio::test]
-async fn modes_and_roles_last_as_long_as_in_postgres() {
+async fn transaction_modes_and_set_role_end_when_they_do_in_postgresql() {
     check(&[Script {
         name: "lifetimes",
         setup: "create table t (a int); create role clerk",

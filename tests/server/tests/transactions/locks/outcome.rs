@@ -1,4 +1,4 @@
-//! Any node tells whether a transaction committed, and the answer is final.
+//! Any node can report whether a transaction committed, and its answer never changes afterwards.
 
 use rustix::process::Signal;
 use tests::connect::{connect, failure, rows};
@@ -76,7 +76,8 @@ async fn every_node_resolves_in_doubt_commits() {
         questions.push((row, Some(final_status(&client, &ask).await), ask));
     }
 
-    // A transaction that never asked for an id gets one in error 08007.
+    // Error 08007 (commit outcome unknown) must report a transaction id, even if the transaction
+    // never asked for one.
     run(&client, "begin; insert into t values (9)").await;
     servers[..2].iter().for_each(|server| server.signal(Signal::STOP));
     let error = client.batch_execute("commit").await.expect_err("no quorum");

@@ -34,7 +34,8 @@ const BOOKINGS: [&str; 7] = [
         insert into seat select 7 where not exists (table seat); perform pg_advisory_unlock(1); end $$",
 ];
 
-/// Lets `waiter` wait for lock 1 while `holder` commits `work` under it.
+/// Runs `waiter` until it blocks on advisory lock 1. `holder`, which has that lock, then commits
+/// `work` and releases the lock.
 async fn run_after_holder(holder: &Client, work: &str, waiter: impl Future<Output = ()>) {
     run(holder, "select pg_advisory_lock(1)").await;
     let hold = async {
@@ -78,7 +79,7 @@ async fn earlier_lock_holders_writes_are_visible_across_nodes() {
 }
 
 #[tokio::test]
-async fn advisory_lock_advances_the_snapshot_or_stale_reads_fail() {
+async fn advisory_lock_refreshes_the_snapshot_or_makes_stale_reads_fail() {
     check(&[
         Script {
             name: "unchanged reads, writes and an open cursor let the snapshot move",

@@ -78,7 +78,7 @@ async fn commit_fails_after_reading_a_reverted_delta_on_a_locked_row() {
 
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn gateway_node_validates_claims_without_local_row_versions() {
+async fn gateway_node_validates_locked_rows_without_local_row_versions() {
     let options = locking(forming::stall_tolerant(Options::default()));
     let first = Server::start(options.clone());
     let gateways = forming::join(&first, vec![options.with(&["--role", "gateway"])]);

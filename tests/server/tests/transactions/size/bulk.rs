@@ -1,4 +1,5 @@
-//! Index builds and rewrites through the bulk path, and the deletion of large tables.
+//! Tests index builds and table rewrites that sort and write their rows in bulk, and the deletion
+//! of large tables.
 
 use tests::command::assert_intact;
 use tests::connect::{connect, failure};
@@ -12,12 +13,12 @@ const LOAD: &str =
     "create table t as select g id, g * 7919 % 20000 n, g % 2 odd from generate_series(1, 20000) g";
 
 #[tokio::test]
-async fn sorted_builds_spill_and_name_the_duplicate_key() {
+async fn unique_index_builds_that_spill_report_the_duplicate_key() {
     let server = Server::start(spilling());
     let client = connect(&server).await;
     run(&client, &format!("{LOAD}; insert into t values (20001, 19998, 1)")).await;
-    // A single statement runs as a background job; with a second statement it runs in the
-    // transaction.
+    // DDL that is sent alone runs as a background job. DDL that is sent with a second statement
+    // runs inside the transaction.
     for (change, key) in [
         ("create unique index on t (n)", "(n)=(19998)"),
         ("alter table t add primary key (n)", "(n)=(19998)"),
@@ -53,8 +54,8 @@ async fn sorted_builds_spill_and_name_the_duplicate_key() {
     assert_intact(&server);
 }
 
-/// The writer starts at a different point of each build, which then falls back from the sorted path
-/// to row-by-row backfill.
+/// A writer starts at a different point of each index build. The build must then fall back from its
+/// sorted bulk load to a row-by-row backfill.
 #[tokio::test(flavor = "multi_thread")]
 async fn sorted_index_build_is_complete_when_a_writer_interrupts() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));
@@ -94,8 +95,8 @@ async fn truncate_frees_disk_space_on_primary_and_standby() {
     run(&client, "truncate t; insert into t values (1, 'new')").await;
     primary.kill();
     primary.restart();
-    // Recovery may apply the load again from the journal. Wait for that, so that its writes are not
-    // counted as the cost of TRUNCATE.
+    // After the restart, recovery may apply the bulk load again from the journal. Wait until it
+    // has, so that those writes are not counted as the cost of TRUNCATE.
     assert_eq!(value(&connect(&primary).await, "select count(*) from t").await, "1");
     let written_by_recovery =
         metric(&primary, "quorate_storage_written_bytes_total").unwrap_or(0.0);

@@ -55,8 +55,8 @@ async fn statement_changes_a_row_of_a_fresh_table_only_once() {
         let client = session(&server, mode).await;
         let load = format!("begin; {CREATE}; create index on t (v); insert into t {ROWS}");
         run(&client, &load).await;
-        // Each row matches two source rows. The first match leaves `v` unchanged, and must still
-        // count as the row's one update.
+        // Each target row matches two source rows. The first match leaves `v` unchanged, but must
+        // still count as an update, so that the second match is skipped.
         let update = format!(
             "with changed as (update t set v = source.v from {source} where source.id = t.id returning 1)
              select count(*) from changed"
@@ -94,7 +94,8 @@ async fn exception_handler_rolls_back_bulk_loads_of_its_block() {
     assert_eq!(value(&client, "select count(*) from t").await, "0");
     run(&client, "commit").await;
     assert_eq!(value(&client, "select count(*) from t").await, "0");
-    // The rows of `added` were committed ahead.
+    // The rows of table `added` were committed in batches ahead of the transaction. The table was
+    // rolled back, so they must be reclaimed.
     wait_for_metric(&server, RECLAIMED, 1.0).await;
 }
 
@@ -130,8 +131,8 @@ async fn commit_fails_if_its_rows_committed_ahead_were_reclaimed() {
         run(&client, &format!("begin; {first}")).await;
         clients.push(client);
     }
-    // The restarted node never learns of the paused node's snapshot pins, and reclaims orphaned
-    // rows as soon as it starts.
+    // Restart node 1 while node 2, which runs the transactions, is paused. Node 1 then never learns
+    // of node 2's snapshot pins, so at startup it deletes the transactions' rows as orphaned.
     run(&connect(&nodes[1]).await, "select count(*) from old").await;
     nodes[1].stop();
     nodes[2].signal(Signal::STOP);

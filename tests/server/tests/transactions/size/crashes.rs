@@ -1,6 +1,7 @@
-//! A node is killed at random points of a large commit.
+//! Kills a node at random points during a large commit.
 //!
-//! `LARGE_ROWS` and `LARGE_KILLS` set the size, and `SEED` the points.
+//! The environment variable `LARGE_ROWS` sets the number of rows, `LARGE_KILLS` the number of
+//! kills, and `SEED` the kill times.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,8 +15,8 @@ use tests::{Options, Server, command, forming, global};
 use super::{LIMIT, run, spilling};
 
 const DEFAULT_ROWS: u64 = 1_000;
-/// Space allowed for transaction outcomes, the catalog, the rows' padding, and garbage too small to
-/// trigger a compaction.
+/// The disk space allowed in addition to the live rows: for transaction outcomes, the catalog, the
+/// rows' padding, and garbage that is too small to trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
 /// The disk space allowed per row. A row and its index entry compress to three quarters of this, so
 /// one uncollected old version of each row would exceed the limit.
@@ -33,8 +34,8 @@ fn limit() -> Duration {
     LIMIT + Duration::from_millis(row_count() / 4)
 }
 
-/// The default `LARGE_ROWS` needs a small memory limit to spill; a very large one spills with the
-/// default options.
+/// The node options for these tests. With the default `LARGE_ROWS`, the transaction spills only
+/// under a small memory limit. With a very large row count, it spills under the default options.
 fn options() -> Options {
     let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
     options.with(&["--version-retention", "3s"])
@@ -68,7 +69,8 @@ async fn wait_until_no_blocks_are_staged(node: &Server, replay: &str) {
     assert!(poll_async(limit(), is_clean).await.is_some(), "staged blocks are left; {replay}");
 }
 
-/// The node is ready when it has applied what it missed, which takes longer with more rows.
+/// Starts the node again and waits until it is ready. It is ready once it has applied the commits
+/// that it missed, which takes longer with more rows.
 fn restart(node: &mut Server) {
     let began = Instant::now();
     node.spawn();
@@ -123,8 +125,9 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // The commit's duration is divided into one interval per kill, and each kill is at a random
-        // point of its interval. Early intervals are shorter, because the commit point comes early.
+        // Spread the kills over the commit's duration: divide it into one interval per kill, and
+        // kill at a random point of the interval. The early intervals are shorter, because the
+        // transaction becomes committed early in that duration.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
         let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
         tokio::time::sleep(delay).await;
@@ -167,7 +170,8 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         wait_until_no_blocks_are_staged(node, &replay).await;
         command::assert_intact(node);
     }
-    // Garbage collection advances only while there are commits.
+    // Keep committing while waiting for the space to be freed, because garbage collection advances
+    // only while there are commits.
     let client = connect(nodes.last().expect("a node")).await;
     run(&client, "create table ticks (n int)").await;
     for node in nodes.iter().chain(&copies.standby) {

@@ -108,7 +108,7 @@ async fn large_transaction_conflicts_only_on_its_own_keys() {
             "{large} beside {other}"
         );
     }
-    // The other way round: a small transaction that is open while a large one commits.
+    // Now test the reverse order: a small transaction is open while a large one commits.
     let parents = "insert into child select g, g from generate_series(10, 299) g";
     for (small, large, expected) in [
         ("update t set n = 3 where id = 301", "update t set n = -id where id % 2 = 0", "ok"),
@@ -125,7 +125,7 @@ async fn large_transaction_conflicts_only_on_its_own_keys() {
     assert_intact(&server);
 }
 
-/// Retries after conflicts.
+/// Runs `sql`, and repeats it after each serialization failure (40001).
 async fn commit(client: &Client, sql: &str) {
     while let Err(error) = client.batch_execute(sql).await {
         assert_eq!(tests::connect::sqlstate(&error), "40001", "{sql}: {error:?}");
@@ -150,8 +150,8 @@ async fn large_commit_is_atomic_on_other_nodes_and_loses_no_update() {
         }
         is_done.store(true, Ordering::Relaxed);
     };
-    // As soon as a large update is visible, this task writes to one of its rows. That happens
-    // before the update's last staged block is resolved.
+    // As soon as a large update is visible, this task writes to one of its rows. The write thus
+    // happens before all of the update's staged rows have been moved into the table.
     let following = async {
         let (mut commits, mut seen) = (0, "0".to_owned());
         while !is_done.load(Ordering::Relaxed) {
@@ -194,7 +194,8 @@ async fn large_values_and_keys_survive_a_restart() {
     assert_eq!(value(&client, "select length(k), octet_length(v) from t").await, "2700|20000000");
 }
 
-/// Staged blocks reach standbys and backups, which must not get temporary rows.
+/// A large transaction must not stage the rows of temporary tables, because staged rows reach
+/// standbys and backups.
 #[tokio::test]
 async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
     for options in [spilling(), isolated(spilling())] {

@@ -53,8 +53,8 @@ async fn imported_snapshot_survives_exporter_commit_recycling_and_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // Wait for heartbeats to report the imported snapshot's pin to the other node. The wait spans
-    // three query processor recycles, because the first could happen immediately.
+    // Wait until heartbeats have told the other node about the imported snapshot's pin. The wait
+    // lasts for three query processor recycles, because the first recycle could happen immediately.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;

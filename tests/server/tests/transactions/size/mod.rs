@@ -18,7 +18,8 @@ use tokio_postgres::Client;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// About 150 writes fit in memory.
+/// Options with so little transaction memory that a transaction spills to disk after about 150
+/// writes.
 fn spilling() -> Options {
     Options::default().with(&["--transaction-memory", "48KiB"])
 }

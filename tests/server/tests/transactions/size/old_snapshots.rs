@@ -8,7 +8,8 @@ use tokio_postgres::Client;
 use super::{run, value, wait_for_metric};
 
 const REVALIDATIONS: &str = "quorate_txn_revalidations_total";
-/// The number of filler tables. Each is on one shard, which its table id determines.
+/// The number of tables that are written only to fill the shards' conflict histories. Each table is
+/// on one shard, which its table id determines.
 const FILLERS: usize = 4;
 
 /// Starts a node whose adjudicators keep at most 512 keys of conflict history each.
@@ -47,10 +48,11 @@ async fn concurrent_nextval_does_not_abort_sequence_ddl() {
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
 }
 
-/// The second DROP commits a barrier, which validates the first DROP. Only one adjudicator shard
-/// rejects the barrier as too old, and the transaction must still commit.
+/// Before the second DROP, the transaction sends an internal commit (a barrier) that validates the
+/// first DROP. One adjudicator shard rejects that commit because its snapshot is too old. The
+/// transaction must still commit.
 #[tokio::test]
-async fn barrier_rejected_as_too_old_does_not_abort_ddl() {
+async fn ddl_transaction_commits_although_a_shard_finds_its_snapshot_too_old() {
     let (server, migration, other) = server_with_short_history().await;
     // Enough tables for their catalog rows to be on several shards.
     let tables = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];
@@ -66,7 +68,7 @@ async fn barrier_rejected_as_too_old_does_not_abort_ddl() {
 }
 
 #[tokio::test]
-async fn barrier_rejected_as_too_old_still_detects_conflicts() {
+async fn ddl_transaction_with_a_too_old_snapshot_still_detects_conflicts() {
     let (_server, migration, other) = server_with_short_history().await;
     run(&other, "create table a (id int primary key); create table b (n int)").await;
     run(&migration, "begin; drop table a").await;

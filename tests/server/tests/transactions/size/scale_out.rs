@@ -33,8 +33,8 @@ async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_che
             .sum()
     };
     const WRITTEN: &str = "quorate_storage_written_bytes_total";
-    // The insert and the rewrite each store 1,200 rows of 1,000 bytes. Placed by key prefix, all
-    // would be on one shard.
+    // The insert and the rewrite each store 1,200 rows of 1,000 bytes, which must be spread over
+    // the shards. If rows were placed by their key prefix, all of them would be on one shard.
     for (sql, rows_per_shard) in [
         (
             "insert into t select g % 400, g, md5(g::text), repeat('x', 1000) from generate_series(1, 1200) g",

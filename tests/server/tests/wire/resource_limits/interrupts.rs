@@ -18,7 +18,7 @@ const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
 
 #[tokio::test]
-async fn long_loops_time_out() {
+async fn statement_timeout_interrupts_long_running_loops() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create extension pgcrypto; create extension pg_trgm; set statement_timeout = 200";
@@ -45,7 +45,7 @@ async fn long_loops_time_out() {
 }
 
 #[tokio::test]
-async fn single_passes_over_a_large_value_time_out_or_are_refused() {
+async fn slow_functions_on_one_large_value_time_out_or_are_refused() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client

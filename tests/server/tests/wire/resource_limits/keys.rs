@@ -46,7 +46,7 @@ async fn oversized_keys_are_refused_and_can_be_searched_for() {
 
 /// `golden/oversized-key.sql` produced the archived data directory.
 #[tokio::test]
-async fn golden_directory_with_an_oversized_key_opens_with_its_rows() {
+async fn old_data_directory_with_an_oversized_key_opens_with_its_rows() {
     let mut server = Server::start(Options::default());
     server.kill();
     let data = server.data_directory();

@@ -45,7 +45,7 @@ async fn copy_failure(client: &tokio_postgres::Client, sql: &str) -> String {
 }
 
 #[tokio::test]
-async fn committed_and_cached_rows_are_not_charged() {
+async fn committed_and_cached_rows_do_not_count_against_statement_memory() {
     let server = Server::start(Options::default().with(&["--max-statement-memory", "48MiB"]));
     let client = connect(&server).await;
     client.batch_execute("create table t (k int primary key, v text)").await.expect("a table");
@@ -59,7 +59,7 @@ async fn committed_and_cached_rows_are_not_charged() {
 }
 
 #[tokio::test]
-async fn sessions_share_the_budget_of_the_node() {
+async fn sessions_share_the_memory_budget_of_the_node() {
     let processes = ["--qp-isolation", "process", "--qp-min", "2", "--qp-max", "2"];
     for isolation in [&[][..], &processes] {
         let options = Options::default().with(&["--max-memory", "400MiB"]).with(isolation);
@@ -83,7 +83,7 @@ async fn sessions_share_the_budget_of_the_node() {
 }
 
 #[tokio::test]
-async fn partly_received_messages_count_against_the_budget_of_the_node() {
+async fn partly_received_messages_count_against_the_nodes_memory_budget() {
     let server = Server::start(Options::default().with(&["--max-memory", "400MiB"]));
     let message = tests::wire::frontend::message('Q', &vec![b' '; 60 << 20]);
     let mut senders: Vec<_> = (0..12).map(|_| tests::wire::Wire::start(&server)).collect();

@@ -46,7 +46,7 @@ async fn nesting_beyond_the_limits_fails_with_54001() {
     assert_eq!(rows(&client, "select d from t").await, ["7"]);
 }
 
-/// The longest chain that fits on the stack depends on the build, so both outcomes pass.
+/// Both outcomes pass, because the longest CTE chain that fits on the stack depends on the build.
 #[tokio::test]
 async fn long_cte_chain_succeeds_or_fails_with_54001() {
     let server = Server::start(Options::default());

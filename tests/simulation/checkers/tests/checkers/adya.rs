@@ -18,8 +18,9 @@ const LEVELS: [(Level, &str); 4] = [
 fn as_json(history: &History) -> String {
     let mut events: Vec<(u32, String)> = Vec::new();
     for (number, one) in history.transactions.iter().enumerate() {
-        // adya needs a completion for every transaction. One that never completed gets an unknown
-        // outcome at the end, and a process of its own.
+        // The `adya` crate needs a completion event for every transaction. A transaction that never
+        // completed therefore gets an unknown outcome at the end of the history, and its own
+        // process number.
         let process = if one.completed.is_some() { one.process as usize } else { 1_000 + number };
         let event = |kind: &str, shown: bool| {
             let steps: Vec<String> =
@@ -47,8 +48,9 @@ fn operation(step: &Operation, shown: bool) -> String {
     }
 }
 
-/// Returns the shared verdict, or describes the disagreement. adya reports a history without
-/// dependencies as unknown, which counts as valid.
+/// Checks `history` with both our checker and the `adya` crate. Returns their common verdict, or
+/// describes the disagreement. `adya` reports a history without dependencies as unknown, which
+/// counts as valid here.
 fn agree(history: &History, level: Level, name: &str) -> Result<bool, String> {
     let theirs = adya::History::from_json(&as_json(history)).expect("a history that adya reads");
     let options = adya::Opts { models: vec![name.to_owned()], ..adya::Opts::default() };
@@ -65,7 +67,7 @@ fn agree(history: &History, level: Level, name: &str) -> Result<bool, String> {
 
 /// Checks: I1, I3, L1
 #[test]
-fn verdicts_match_adya_on_random_histories() {
+fn isolation_checker_agrees_with_the_adya_crate_on_random_histories() {
     let wanted = std::env::var("CHECKER_HISTORIES").ok().and_then(|text| text.parse().ok());
     let histories: u64 = wanted.unwrap_or(3_000);
     let (mut valid, mut invalid, mut different) = (0_u64, 0_u64, Vec::new());
@@ -92,7 +94,7 @@ const DIFFERENT: [(&str, &str); 1] =
     [("bad-garbage-read", "a garbage value has no writer, so Elle and adya add no edge")];
 
 #[test]
-fn verdicts_match_adya_on_the_corpus_except_for_known_differences() {
+fn isolation_checker_agrees_with_the_adya_crate_on_known_histories() {
     let text = include_str!("../../corpus/corpus.jsonl");
     let mut different = Vec::new();
     for line in text.lines() {

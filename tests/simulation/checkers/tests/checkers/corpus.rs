@@ -34,6 +34,8 @@ fn names(report: &Report) -> BTreeSet<String> {
     report.findings.iter().map(|finding| finding.name()).collect()
 }
 
+/// Whether the anomalies that our checker `found` include the one that Elle reports (`expected`).
+///
 /// Our real-time order includes process order, so Elle's process cycles are real-time cycles here.
 /// A read that misses an acknowledged append is a cycle for Elle; here it is a lost append, a
 /// cycle, or both.
@@ -48,7 +50,7 @@ fn covers(found: &BTreeSet<String>, expected: &str) -> bool {
 
 /// Checks: L1, I1
 #[test]
-fn corpus_verdicts_match_the_expected_ones() {
+fn isolation_checker_gives_the_expected_verdicts_on_known_histories() {
     let cases = cases();
     assert_eq!(cases.len(), 55);
     let mut wrong = Vec::new();
@@ -72,7 +74,8 @@ fn corpus_verdicts_match_the_expected_ones() {
 fn write_skew_is_counted_and_violates_only_serializability() {
     for case in cases().iter().filter(|case| case.valid && case.classes == ["G2-item"]) {
         if case.name == "ok-read-only-anomaly-fekete" {
-            // This history omits the writer of the other account, so it has a serial order.
+            // Skip this history: it omits the writer of the other account, so it has a serial order
+            // and is not a write skew.
             continue;
         }
         let snapshot = check(&case.history, Level::StrongSnapshot);
@@ -83,7 +86,7 @@ fn write_skew_is_counted_and_violates_only_serializability() {
 }
 
 #[test]
-fn witness_explains_the_cycle_in_prose() {
+fn isolation_checker_explains_a_dependency_cycle_in_prose() {
     let cases = cases();
     let case = cases.iter().find(|case| case.name == "bad-Gsingle-read-skew").expect("a case");
     let report = check(&case.history, Level::Snapshot);

@@ -1,4 +1,5 @@
-//! The history checkers against known verdicts and independent implementations.
+//! Tests the history checkers against histories with known verdicts, and against independent
+//! implementations.
 
 mod adya;
 mod corpus;

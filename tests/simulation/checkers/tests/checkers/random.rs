@@ -31,7 +31,7 @@ fn has_unordered_appends(history: &History) -> bool {
 
 /// Checks: I1, I3, L1
 #[test]
-fn verdicts_match_brute_force() {
+fn isolation_checker_agrees_with_brute_force_search() {
     let wanted = std::env::var("CHECKER_HISTORIES").ok().and_then(|text| text.parse().ok());
     let histories: u64 = wanted.unwrap_or(3_000);
     let levels = [

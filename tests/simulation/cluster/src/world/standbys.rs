@@ -24,13 +24,13 @@ use crate::plan::Mutant;
 
 /// The time between two checks of all rows.
 const STEP: u64 = 100 * MILLI;
-/// How long all clusters must look settled. A standby shows no error until it has tried to reach
-/// its primary.
+/// How long all clusters must look healthy before the simulation accepts that they are. A standby
+/// reports no error until it has tried to reach its primary.
 const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]
 struct Site {
-    /// The incarnation of the machine's process for which `service` was started.
+    /// Which start of the machine's process `service` belongs to.
     incarnation: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
@@ -197,7 +197,8 @@ impl Run<'_> {
         }
     }
 
-    /// Starts replication in a process that has opened its roles.
+    /// Starts the replication service in the machine's process, once its node has finished
+    /// starting.
     fn attach(&mut self, at: usize) {
         let (machine, site) = (&self.world.machines[at], &mut self.sites[at]);
         if site.incarnation == machine.incarnation || machine.opened().is_none() {
@@ -217,7 +218,8 @@ impl Run<'_> {
     }
 
     fn status(&self, at: usize) -> Option<Status> {
-        // The service reads its runtime's clock.
+        // Enter the process's tokio runtime, because the replication service reads that runtime's
+        // clock.
         let _context = self.world.machines[at].running.as_ref()?.runtime.enter();
         Some(self.service(at)?.status())
     }

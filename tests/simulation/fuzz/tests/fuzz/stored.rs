@@ -1,5 +1,5 @@
-//! Bytes from disk and from other nodes: rows, keys, spilled values, frames, handshakes and the
-//! WAL.
+//! Fuzzes the decoders of bytes from disk and from other nodes: rows, keys, spilled values, frames,
+//! handshakes and the WAL.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};

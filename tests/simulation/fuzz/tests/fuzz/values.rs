@@ -1,4 +1,5 @@
-//! Values from clients: text and binary forms of every type, JSON, paths, SQL.
+//! Fuzzes the input that clients send: the text and binary forms of every type, JSON, paths and
+//! SQL.
 
 use bytes::BytesMut;
 use fuzz::{campaign, mutate, mutated_text, noise};
@@ -122,7 +123,7 @@ fn binary_output_round_trips() {
         let type_oid = any_type(random);
         let mut bytes = BytesMut::new();
         if let Some(datum) = read(type_oid, TEXTS[random.random_range(0..TEXTS.len())]) {
-            // This fails for types without a binary format.
+            // Ignore the error, which occurs for types without a binary format.
             let _ = types::io::send(type_oid, &datum, &Formats::default(), &mut bytes);
         }
         let mut bytes = if bytes.is_empty() { noise(80, random) } else { bytes.to_vec() };

@@ -1,4 +1,5 @@
-//! Rows that are committed ahead: all interleavings are correct, and each rule is needed.
+//! Model check of rows that are committed ahead of their transaction: all interleavings are
+//! correct, and each rule of the protocol is needed.
 
 use model::ahead::{Model, Mutation, Violation};
 
@@ -10,7 +11,7 @@ fn rows_committed_ahead_behave_like_buffered_writes() {
 }
 
 #[test]
-fn each_rule_of_rows_committed_ahead_is_needed() {
+fn model_checker_catches_each_omitted_rule_for_rows_committed_ahead() {
     for (mutation, expected) in [
         (Mutation::ReadLaterBatches, Violation::WrongRead),
         (Mutation::IgnoreInsertsInBatches, Violation::WrongWriter),

@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use model::{explore, scenarios};
 
-/// More states than any scenario has. Split a scenario that outgrows it.
+/// The limit on the states of one search. It is more than any scenario has; split a scenario that
+/// outgrows it.
 const MAX_STATES: usize = 1_500_000;
 
-/// Searches that run in parallel.
+/// The number of scenarios that are searched in parallel.
 const WORKERS: usize = 3;
 
 /// Checks: I1, I2, D1, D2, F1, F2, A1

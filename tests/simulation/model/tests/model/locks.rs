@@ -1,4 +1,5 @@
-//! Row locks with mixed modes, leader changes and expired leases.
+//! Model check of row locks with a mix of locking and optimistic transactions, leader changes and
+//! expired leases.
 
 use model::locks::{Model, Mutation, Plan, Violation};
 

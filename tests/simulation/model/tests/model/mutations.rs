@@ -26,12 +26,12 @@ fn caught_in(name: &str, mutation: Mutation, expected: &[Property]) {
 }
 
 #[test]
-fn dropped_fence_is_caught_as_lost_update() {
+fn model_checker_catches_a_dropped_vote_fence_as_a_lost_update() {
     caught_in("ring, time", Mutation::DropFence, &[Property::I1]);
 }
 
 #[test]
-fn forgotten_floor_is_caught() {
+fn model_checker_catches_a_new_leader_that_accepts_too_old_snapshots() {
     caught_in(
         "ring, crash",
         Mutation::ForgetFloor,
@@ -55,7 +55,7 @@ fn abort_on_lost_decision_is_caught_as_lost_update() {
 }
 
 #[test]
-fn reused_timestamp_is_caught() {
+fn model_checker_catches_a_reused_commit_timestamp() {
     caught_in("ring, close", Mutation::ReuseTimestamp, &[Property::I1, Property::I2, Property::F2]);
 }
 
@@ -65,17 +65,17 @@ fn skipped_write_check_is_caught_as_lost_update() {
 }
 
 #[test]
-fn closing_above_the_ceiling_is_caught_after_a_failover() {
+fn model_checker_catches_a_closed_timestamp_above_the_ceiling() {
     caught_in("late, crash", Mutation::CloseAboveCeiling, &[Property::F2]);
 }
 
 #[test]
-fn closing_over_appends_in_flight_is_caught() {
+fn model_checker_catches_a_closed_timestamp_that_ignores_pending_appends() {
     caught_in("ring, close", Mutation::CloseOverInFlight, &[Property::I2]);
 }
 
 #[test]
-fn forgotten_outcomes_are_caught_as_double_commit() {
+fn model_checker_catches_forgotten_commit_outcomes_as_a_double_commit() {
     caught_in(
         "ring, duplicate",
         Mutation::ForgetOutcomes,
@@ -83,10 +83,11 @@ fn forgotten_outcomes_are_caught_as_double_commit() {
     );
 }
 
-/// A successor that refuses a repeated request as below its floor must not release the
-/// participants' fences, because its predecessor may have committed the transaction.
+/// A new leader may refuse a repeated request because its snapshot is too old. It must not then
+/// tell the other participants to release their locks, because the previous leader may have
+/// committed the transaction.
 #[test]
-fn abort_without_authority_is_caught_as_lost_update() {
+fn model_checker_catches_a_new_leader_aborting_its_predecessors_commit() {
     caught_in("pair, retry", Mutation::AbortWithoutAuthority, &[Property::I1]);
 }
 

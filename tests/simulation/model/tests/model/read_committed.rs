@@ -1,4 +1,5 @@
-//! Validation of READ COMMITTED in storage: the rules are correct, and each is needed.
+//! Model check of how READ COMMITTED transactions are revalidated against storage: the rules are
+//! correct, and each rule is needed.
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
@@ -13,7 +14,7 @@ fn validating_only_the_value_at_lock_time_loses_an_update() {
 
 /// Checks: I1
 #[test]
-fn exclusion_gap_must_grow_when_its_neighbour_is_deleted() {
+fn exclusion_validation_must_widen_its_range_when_the_adjacent_row_is_deleted() {
     assert!(check_exclusion(true).expect("no overlap") > 1_000);
     assert!(check_exclusion(false).is_err());
 }

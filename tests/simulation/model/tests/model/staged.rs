@@ -1,4 +1,5 @@
-//! Large transactions and revalidation: all interleavings are correct, and each rule is needed.
+//! Model check of large transactions and revalidation: all interleavings are correct, and each rule
+//! of the protocol is needed.
 
 use model::staged::{Model, Mutation, Plan, Violation};
 
@@ -18,7 +19,7 @@ const SCENARIOS: [[Plan; 3]; 5] = [
     [large(0b01, 0b10), large(0b10, 0), small(0, 0)],
 ];
 
-/// Three and a half million states, explored if `MODEL_LARGE` is set.
+/// Scenarios with three and a half million states. They are explored only if `MODEL_LARGE` is set.
 const LONG_SCENARIOS: [[Plan; 3]; 3] = [
     [large(0b11, 0), large(0b01, 0), small(0b10, 0)],
     [large(0b01, 0b10), large(0b10, 0), small(0b01, 0)],
@@ -36,7 +37,7 @@ fn large_transactions_are_atomic_and_isolated_and_leave_nothing_behind() {
 }
 
 #[test]
-fn each_rule_of_large_transactions_is_needed() {
+fn model_checker_catches_each_omitted_rule_for_large_transactions() {
     for (mutation, expected) in [
         (Mutation::NoFence, Violation::MissedConflict),
         (Mutation::IgnorePrepared, Violation::MissedConflict),

@@ -8,7 +8,7 @@ const MAX_STATES: usize = 500_000;
 
 /// Checks: I1, I2, F2, A1
 #[test]
-fn handovers_uphold_the_properties() {
+fn leader_transfers_uphold_the_commit_protocols_safety_properties() {
     for scenario in scenarios::transfers() {
         let report = explore(&scenario.world(None), MAX_STATES);
         assert!(report.found.is_none(), "{}: {}", scenario.name, report.trace());

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 const LOW_PERCENT: u64 = 15;
 const AMPLE_BYTES: u64 = 16 << 30;
 
-/// The data directory's file system. The sizes are zero if it does not report them.
+/// The health and space of the data directory's file system. The sizes are zero if the file system
+/// does not report them.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct DiskStatus {
     pub health: DiskHealth,
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_is_low_below_both_percentage_and_absolute_limit() {
+    fn disk_space_is_low_only_below_both_percentage_and_absolute_limit() {
         let is_low = |free: u64, size: u64| {
             DiskStatus { free_bytes: free << 30, size_bytes: size << 30, ..DiskStatus::default() }
                 .is_low()

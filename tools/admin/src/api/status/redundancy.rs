@@ -15,8 +15,8 @@ pub struct Redundancy {
 }
 
 impl Redundancy {
-    /// `working` is the subset of `nodes` that answer and can write to their disks. `replicas` is
-    /// the cluster's setting.
+    /// Computes the cluster's redundancy. `working` is the subset of `nodes` that answer and can
+    /// write to their disks. `replicas` is the configured number of voters per journal.
     pub fn of(
         nodes: &[NodeRecord],
         working: &[NodeRecord],

@@ -6,8 +6,8 @@ pub use sql_text::quote_always as quote;
 
 use crate::local_node::SqlTarget;
 
-/// Overrides role and database defaults that would change values in their text form, hide rows, or
-/// abort the copy.
+/// Session settings that override any role or database default which would change the text form of
+/// values, hide rows, or abort the copy.
 const SETTINGS: &str = "\
     SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0;
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
@@ -36,7 +36,7 @@ impl Database {
         })
     }
 
-    /// The session uses its role's search path until it runs [`QUALIFY_NAMES`].
+    /// Opens a session. It uses its role's search path until the caller runs [`QUALIFY_NAMES`].
     pub async fn connect(&self) -> Result<Session, Exit> {
         let session = shell::connection::open(&self.0, 0, |_| {}).await.map_err(|error| {
             let is_down = matches!(error, ConnectError::Unreachable { .. });

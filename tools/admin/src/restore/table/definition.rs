@@ -1,7 +1,8 @@
-//! Finds the past table, and derives the name and the columns of its copy.
+//! Finds the table in the archive, and derives the name and the columns of its restored copy.
 //!
-//! The copy has the columns, NOT NULL and the primary key, but no defaults, generated columns,
-//! other constraints, triggers or partitions, any of which could change or reject the past rows.
+//! The copy has the columns, NOT NULL and the primary key. It has no defaults, generated columns,
+//! other constraints, triggers or partitions, because any of those could change or reject the
+//! restored rows.
 
 use std::collections::BTreeSet;
 
@@ -43,9 +44,9 @@ const TYPE_FACTS: &str = "\
              || ARRAY(SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid)
              || ARRAY(SELECT rngtypid FROM pg_range WHERE rngmultitypid = t.oid)
     FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.oid = $1 AND n.nspname <> 'pg_catalog'";
-/// Selects a type's name, base type and element type, and whether its values are self-contained.
-/// Values of the `reg*` types and of `aclitem` are not: they name objects that may have been
-/// dropped.
+/// Selects a type's name, base type and element type, and whether its values are independent of
+/// other catalog objects. Values of the `reg*` types and of `aclitem` are not independent, because
+/// they name objects that may have been dropped.
 const TYPE_LAYER: &str = "\
     SELECT format_type(t.oid, $2), t.typbasetype, t.typtypmod, t.typelem,
            n.nspname = 'pg_catalog' AND t.typname NOT LIKE 'reg%' AND t.typname <> 'aclitem'
@@ -87,7 +88,7 @@ impl Column {
 }
 
 pub struct Definition {
-    /// The past table, as SQL text.
+    /// The name of the table to restore from, as SQL text.
     pub source: String,
     /// The schema and the name of the new table, not quoted.
     pub schema: String,
@@ -165,8 +166,8 @@ impl Definition {
         elements.join(", ")
     }
 
-    /// Switches all columns to built-in types, whose input does not depend on the present catalog.
-    /// Returns whether any type changed.
+    /// Switches all columns to built-in types, whose values can be loaded whatever types the
+    /// running cluster defines. Returns whether any type changed.
     pub fn use_plain_types(&mut self) -> bool {
         let mut has_changed = false;
         for column in &mut self.columns {
@@ -176,7 +177,7 @@ impl Definition {
         has_changed
     }
 
-    /// Notes for the user on how the copy differs from the past table.
+    /// Notes for the user on how the restored table differs from the original.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for column in &self.columns {
@@ -209,7 +210,7 @@ async fn has_schema(client: &Client, name: &str) -> Result<bool, Error> {
     Ok(client.query_opt(query, &[&name]).await?.is_some())
 }
 
-/// Returns a schema, and a name that is free in it.
+/// Chooses the schema of the restored table, and a table name that is not yet used in that schema.
 async fn choose_name(
     present: &Client,
     given: Option<&str>,
@@ -231,7 +232,7 @@ async fn choose_name(
     let (name, schema) = (parts.pop(), parts.pop().or(default_schema));
     let schema =
         schema.ok_or_else(|| usage("the table's schema is gone; pass --as SCHEMA.NAME"))?;
-    // This also rejects `pg_temp`, whose tables would be dropped when this command ends.
+    // The `pg_` check also rejects `pg_temp`, whose tables would be dropped when this command ends.
     if schema.starts_with("pg_") || !has_schema(present, &schema).await.map_err(sql_error)? {
         return Err(usage(format!("there is no user schema \"{schema}\"; pass --as SCHEMA.NAME")));
     }
@@ -263,8 +264,8 @@ fn default_name(table: &str, number: u32) -> String {
     name + &suffix
 }
 
-/// With `has_children`, drops NOT NULL and the primary key, which the rows of inheritance children
-/// need not obey.
+/// Reads the table's column definitions. With `has_children`, omits NOT NULL and the primary key,
+/// because the rows of inheritance children need not satisfy them.
 async fn read_columns(
     past: &Client,
     present: &Client,
@@ -295,8 +296,9 @@ async fn read_columns(
     Ok(columns)
 }
 
-/// Describes `root` as a set with one line for each user-defined component type and each enum
-/// label. A type that has only gained labels therefore gives a superset.
+/// Describes the type `root` as a set of strings, with one for each user-defined type that it
+/// contains and one for each enum label. If a type has only gained enum labels, its new set is
+/// therefore a superset of the old one.
 async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Error> {
     let (mut facts, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([0]), vec![root]);
     while let Some(oid) = pending.pop() {
@@ -311,7 +313,9 @@ async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Erro
     Ok(facts)
 }
 
-/// The built-in type under any domains, or else text, or an array of either.
+/// The built-in type in which values of type `oid` can be stored. A domain gives its base type, any
+/// other type that depends on the catalog gives `text`, and an array gives an array of the
+/// converted element type.
 async fn plain_type(past: &Client, mut oid: u32, mut modifier: i32) -> Result<String, Error> {
     let mut is_array = false;
     loop {
@@ -323,7 +327,8 @@ async fn plain_type(past: &Client, mut oid: u32, mut modifier: i32) -> Result<St
             let name = if row.get::<_, bool>(4) { name } else { "text" };
             return Ok(format!("{name}{}", if is_array { "[]" } else { "" }));
         } else if is_array {
-            // An array of a domain over an array has no built-in form.
+            // Fall back to `text[]`, because an array of a domain over an array has no equivalent
+            // built-in type.
             return Ok("text[]".to_owned());
         } else {
             (oid, is_array) = (row.get(3), true);
@@ -336,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_name_truncates_table_name_to_fit_suffix() {
+    fn restored_table_name_is_truncated_to_fit_its_suffix() {
         assert_eq!(default_name("orders", 1), "orders_restored");
         assert_eq!(default_name(&"é".repeat(31), 12), "é".repeat(25) + "_restored_12");
     }

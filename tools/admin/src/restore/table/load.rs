@@ -19,7 +19,8 @@ use super::Interrupts;
 use super::connection::{Database, QUALIFY_NAMES, quote, sql_error};
 use super::definition::Definition;
 
-/// The driver reports an error only at the end of a COPY, so each is kept short.
+/// The number of bytes after which a COPY statement is ended and a new one begun. Each COPY is kept
+/// short, because the driver reports an error only at its end.
 const STATEMENT_BYTES: u64 = 16 << 20;
 /// The bytes that each row adds to a transaction's size besides its values.
 const ROW_OVERHEAD_BYTES: u64 = 64;
@@ -45,14 +46,15 @@ struct Attempt<'a> {
     writer: Session,
     /// The table that is filled, as SQL text.
     table: String,
-    /// The size at which each transaction on the staging table commits. `None` if the load uses a
-    /// single transaction and no staging table.
+    /// The number of bytes after which each transaction that fills the staging table commits.
+    /// `None` if the load uses a single transaction and no staging table.
     transaction_bytes: Option<u64>,
     uncommitted: Size,
     rows: u64,
 }
 
-/// Returns the number of rows.
+/// Copies the table's rows from the `past` database into a new table of the `present` one. Returns
+/// the number of rows.
 pub async fn run(
     past: &Database,
     present: &Database,
@@ -75,7 +77,8 @@ pub async fn run(
             rows: 0,
         };
         let outcome = match interrupts.allow(attempt.fill()).await {
-            // The last COMMIT is not interrupted, so that the command knows its outcome.
+            // Do not let an interrupt cancel the final COMMIT, so that the command always learns
+            // its outcome.
             Ok(Ok(())) => attempt.commit().await,
             other => other,
         };
@@ -98,21 +101,22 @@ pub async fn run(
     }
 }
 
-/// Whether the SQLSTATE may come from a type's input: a domain's check failed, or the value names a
-/// dropped object.
+/// Whether the SQLSTATE may mean that a type's input function rejected a value: a domain's check
+/// failed, or the value names a dropped object.
 fn is_refused_value(state: &str) -> bool {
     ["22", "23", "3F", "P0", "42P01", "42704", "42883"].iter().any(|start| state.starts_with(start))
 }
 
 impl Attempt<'_> {
-    /// Does everything but the last COMMIT.
+    /// Creates the table and copies all rows into it, but leaves the final COMMIT to the caller.
     async fn fill(&mut self) -> Result<(), Error> {
         let (reader, writer) = (&self.reader.client, &self.writer.client);
         reader.batch_execute(QUALIFY_NAMES).await?;
         writer.batch_execute(QUALIFY_NAMES).await?;
         writer.batch_execute("BEGIN").await?;
         create(writer, &self.table, self.definition).await?;
-        // Unlike `COPY table`, a query includes partitions, children and generated columns.
+        // Use `COPY (SELECT ...)` because, unlike `COPY table`, it includes partitions, inheritance
+        // children and generated columns.
         let query = format!("COPY (SELECT * FROM {}) TO STDOUT", self.definition.source);
         let mut rows = pin!(reader.copy_out(query.as_str()).await?);
         let (copy, progress) =
@@ -202,8 +206,8 @@ impl Attempt<'_> {
 /// staging table.
 async fn roll_back(session: &Session) {
     loop {
-        // A cancel request misses a statement that has been sent but has not begun, so it is
-        // repeated.
+        // Repeat the cancel request, because it has no effect on a statement that has been sent but
+        // has not begun.
         let rollback = session.client.batch_execute("ROLLBACK");
         if tokio::time::timeout(CANCEL_INTERVAL, rollback).await.is_ok() {
             return;

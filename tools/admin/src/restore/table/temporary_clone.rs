@@ -1,5 +1,5 @@
-//! A clone that lives for one command: a private directory, a pin, and a node that only this
-//! command can log in to.
+//! A clone of the archived database that exists only for one command. It consists of a private
+//! directory, a pin on the archive's files, and a node that only this command can log in to.
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -23,8 +23,8 @@ use crate::status;
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The clone's `pg_hba.conf`. It admits only `admin`, whose password is replaced, because all other
-/// archived roles keep their passwords.
+/// The temporary clone's `pg_hba.conf`. It admits only `admin`, whose password the clone replaces.
+/// The other roles are locked out because they keep their archived passwords.
 const ACCESS_RULES: &str = "hostssl all admin 127.0.0.1/32 scram-sha-256\n";
 const NODE_OPTIONS: [&str; 7] = [
     "--sql-addr=127.0.0.1:0",
@@ -36,7 +36,8 @@ const NODE_OPTIONS: [&str; 7] = [
     "--end-with-parent",
 ];
 
-/// Dropping it ends the node, releases the pin and removes the directory, in that order.
+/// A temporary node that serves the archived database. Dropping it ends the node, releases its pin
+/// on the archive's files and removes its directory, in that order.
 pub struct TemporaryClone<'a> {
     archive: &'a Archive,
     pin: String,
@@ -73,7 +74,8 @@ impl<'a> TemporaryClone<'a> {
         };
         origin.write(&path)?;
         let engine = open_engine(&path.join("storage"))?;
-        // Use `PinKind::Restore`, because that kind of pin expires if this process is killed.
+        // Pin the archive's files with `PinKind::Restore`, because that kind of pin expires if this
+        // process is killed.
         archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
         write_identity(lock, archive)?;
         write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;
@@ -91,14 +93,15 @@ impl<'a> TemporaryClone<'a> {
         let failed = |error| Exit::failure(format!("could not run the temporary clone: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg("start").args(NODE_OPTIONS).arg("--data-dir").arg(&path);
-        // The `QUORATE_*` variables configure the real node: its archive, its cluster and its
-        // authentication.
+        // Remove the `QUORATE_*` variables, because they configure the real node (its archive,
+        // cluster and authentication) and must not apply to the temporary clone.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"QUORATE_") {
                 command.env_remove(name);
             }
         }
-        // In a separate process group, the node does not receive the terminal's Ctrl-C.
+        // Start the node in its own process group, so that it does not receive the terminal's
+        // Ctrl-C.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
         let node = self.node.insert(command.spawn().map_err(failed)?);
         let (local, begun) = (LocalNode::at(&path), Instant::now());

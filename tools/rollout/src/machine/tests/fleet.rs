@@ -46,7 +46,8 @@ pub enum Defect {
     NeverReady,
     DiskFull,
     FailsCheck,
-    /// This defect and the ones below begin half an hour after the start, on all nodes at once.
+    /// The node exits later. This defect and the two below begin half an hour after the start, on
+    /// all nodes at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,
@@ -239,7 +240,7 @@ impl Fleet {
         self.drive(self.prepare(NEW).expect("accepted"), |_| false).expect("not killed")
     }
 
-    /// Whether every node of the cluster serves on this binary.
+    /// Whether every node of the cluster runs `binary`, votes and is not drained.
     pub fn serves(&self, cluster: usize, binary: &str) -> bool {
         self.nodes[cluster]
             .iter()

@@ -1,8 +1,9 @@
-//! The tasks of a node in a simulation of standbys: replication, and writes that make its history
-//! visible.
+//! The tasks that a node runs in a simulation of standbys: replication, and a workload whose rows
+//! reveal which commits a cluster has.
 //!
-//! Each write adds a row that names the previous write, and sets the head row. A state that some
-//! primary had is therefore one chain from the head, without any other row.
+//! Each write adds a row that names the previous write, and points a head row at the new row. In
+//! any state that a primary has had, the rows therefore form a single chain from the head row, and
+//! no other row exists.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -45,7 +46,7 @@ fn number(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*bytes.last_chunk().expect("eight bytes"))
 }
 
-/// Starts the service as the server does, and stores it in `started` once it is active.
+/// Starts the replication service as the server does, and stores it in `started` once it is active.
 pub async fn replicate(
     node: Arc<Node>,
     identity: Identity,
