@@ -1,15 +1,17 @@
-//! Counts live heap bytes, per thread and per process.
+//! Counts live heap bytes, per thread and per process, and the allocations of the process.
 //!
-//! An allocation updates a thread-local counter only. The shared total is updated when that counter
-//! has moved by [`BATCH_BYTES`], and when the thread exits.
+//! An allocation updates a thread-local counter only. The shared totals are updated when that
+//! counter has moved by [`BATCH_BYTES`] or [`BATCH_ALLOCATIONS`], and when the thread exits.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
 
 const BATCH_BYTES: usize = 64 << 10;
+const BATCH_ALLOCATIONS: u64 = 1024;
 
 static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
 struct Counter {
     published: Cell<isize>,
@@ -18,13 +20,15 @@ struct Counter {
     /// The limit is zero before [`FlushOnExit`] is registered and after it has run, so that no
     /// bytes go uncounted when the thread exits.
     batch: Cell<usize>,
+    /// The allocations that the thread has not yet added to the process-wide total.
+    allocations: Cell<u64>,
 }
 
 struct FlushOnExit;
 
 thread_local! {
     static COUNTER: Counter = const {
-        Counter { published: Cell::new(0), pending: Cell::new(0), batch: Cell::new(0) }
+        Counter { published: Cell::new(0), pending: Cell::new(0), batch: Cell::new(0), allocations: Cell::new(0) }
     };
     static FLUSH_ON_EXIT: FlushOnExit = const { FlushOnExit };
 }
@@ -41,9 +45,27 @@ impl Counter {
         let pending = self.pending.take();
         self.published.set(self.published.get().wrapping_add(pending));
         HEAP_BYTES.fetch_add(pending, Ordering::Relaxed);
+        self.publish_allocations();
         self.batch.set(FLUSH_ON_EXIT.try_with(|_| BATCH_BYTES).unwrap_or(0));
         if pending > 0 {
             crate::checks::request_slow_path();
+        }
+    }
+
+    #[cold]
+    fn publish_allocations(&self) {
+        let allocations = self.allocations.take();
+        if allocations > 0 {
+            ALLOCATIONS.fetch_add(allocations, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    fn add_bytes(&self, bytes: isize) {
+        let pending = self.pending.get().wrapping_add(bytes);
+        self.pending.set(pending);
+        if pending.unsigned_abs() > self.batch.get() {
+            self.publish();
         }
     }
 }
@@ -53,12 +75,20 @@ impl Counter {
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 fn count(bytes: isize) {
+    COUNTER.with(|counter| counter.add_bytes(bytes));
+}
+
+// Debug builds do not inline this function, for the same reason as `count`.
+#[cfg_attr(debug_assertions, inline(never))]
+#[cfg_attr(not(debug_assertions), inline)]
+fn count_allocation(bytes: isize) {
     COUNTER.with(|counter| {
-        let pending = counter.pending.get().wrapping_add(bytes);
-        counter.pending.set(pending);
-        if pending.unsigned_abs() > counter.batch.get() {
-            counter.publish();
+        let allocations = counter.allocations.get().wrapping_add(1);
+        counter.allocations.set(allocations);
+        if allocations >= BATCH_ALLOCATIONS {
+            counter.publish_allocations();
         }
+        counter.add_bytes(bytes);
     });
 }
 
@@ -71,6 +101,12 @@ pub(crate) fn thread_bytes() -> isize {
 /// Live heap bytes of this process; zero unless [`CountingAllocator`] is the global allocator.
 pub fn heap_bytes() -> usize {
     usize::try_from(HEAP_BYTES.load(Ordering::Relaxed)).unwrap_or(0)
+}
+
+/// Allocations and reallocations of this process; zero unless [`CountingAllocator`] is the global
+/// allocator. The total lacks fewer than 1,024 allocations of each running thread.
+pub fn allocations() -> u64 {
+    ALLOCATIONS.load(Ordering::Relaxed)
 }
 
 /// Counts memory that was not obtained from the allocator as allocated, until this guard is
@@ -123,7 +159,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
 #[inline]
 fn counted(block: *mut u8, bytes: isize) -> *mut u8 {
     if !block.is_null() {
-        count(bytes);
+        count_allocation(bytes);
     }
     block
 }
