@@ -26,10 +26,7 @@ impl<'a> Comparison<'a> {
         self.runs[target].push(measurement);
     }
 
-    fn median_handles_empty_odd_and_even_counts(
-        &self,
-        of: impl Fn(&Measurement) -> Option<f64>,
-    ) -> [Option<f64>; 2] {
+    fn medians(&self, of: impl Fn(&Measurement) -> Option<f64>) -> [Option<f64>; 2] {
         [0, 1].map(|target| median(self.runs[target].iter().filter_map(&of).collect()))
     }
 
@@ -57,7 +54,7 @@ impl<'a> Comparison<'a> {
 
     /// Quorate's median throughput divided by PostgreSQL's.
     fn ratio(&self) -> Option<f64> {
-        match self.median_handles_empty_odd_and_even_counts(|run| Some(run.per_second)) {
+        match self.medians(|run| Some(run.per_second)) {
             [Some(postgres), Some(quorate)] if postgres > 0.0 => Some(quorate / postgres),
             _ => None,
         }
@@ -96,10 +93,8 @@ impl Report<'_> {
              | exchange µs | failed | retried |\n";
         text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
         for comparison in &self.comparisons {
-            let [postgres, quorate] =
-                comparison.median_handles_empty_odd_and_even_counts(|run| Some(run.per_second));
-            let micros = comparison
-                .median_handles_empty_odd_and_even_counts(|run| Some(run.processor_micros));
+            let [postgres, quorate] = comparison.medians(|run| Some(run.per_second));
+            let micros = comparison.medians(|run| Some(run.processor_micros));
             writeln!(
                 text,
                 "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
@@ -127,14 +122,8 @@ impl Report<'_> {
                 );
             }
             for (what, [postgres, quorate]) in [
-                (
-                    "median transaction",
-                    comparison.median_handles_empty_odd_and_even_counts(|run| run.median_millis),
-                ),
-                (
-                    "COMMIT",
-                    comparison.median_handles_empty_odd_and_even_counts(|run| run.commit_millis),
-                ),
+                ("median transaction", comparison.medians(|run| run.median_millis)),
+                ("COMMIT", comparison.medians(|run| run.commit_millis)),
             ] {
                 if postgres.is_some() || quorate.is_some() {
                     let name = comparison.workload.what;
@@ -160,9 +149,9 @@ impl Report<'_> {
             json!({
                 "per_second": median(per_second.clone()),
                 "per_second_of_rounds": per_second,
-                "processor_micros": comparison.median_handles_empty_odd_and_even_counts(|run| Some(run.processor_micros))[target],
-                "transaction_millis": comparison.median_handles_empty_odd_and_even_counts(|run| run.median_millis)[target],
-                "commit_millis": comparison.median_handles_empty_odd_and_even_counts(|run| run.commit_millis)[target],
+                "processor_micros": comparison.medians(|run| Some(run.processor_micros))[target],
+                "transaction_millis": comparison.medians(|run| run.median_millis)[target],
+                "commit_millis": comparison.medians(|run| run.commit_millis)[target],
                 "failed": comparison.sum(target, |run| run.failed),
                 "retried": comparison.sum(target, |run| run.retried),
             })
