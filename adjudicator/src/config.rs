@@ -118,7 +118,7 @@ pub enum Mutation {
     /// A shard that has voted for a transaction and receives no decision treats the transaction as
     /// aborted.
     AbortOnLostDecision,
-    /// The shard gives a new commit the same timestamp as the previous one.
+    /// The shard may give a new commit the highest timestamp that it has already used.
     ReuseTimestamp,
     /// Skips the conflict check for written keys.
     SkipWriteCheck,

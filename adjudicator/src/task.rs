@@ -224,9 +224,9 @@ impl ShardTask {
     fn until(&self, at: Timestamp) -> Duration {
         let now = self.clock.now();
         let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
-        // Shorten the sleep once the clock's upper bound (`latest`) nears `at`. When the clock
-        // steps forward, `latest` jumps first and `earliest` follows soon, so `left` would be too
-        // long.
+        // Wake at most `CLOCK_RECHECK` after the clock's upper bound (`latest`) reaches `at`. When
+        // the clock steps forward, `latest` jumps first and `earliest` follows soon, so `left`
+        // would be too long.
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 

@@ -145,7 +145,7 @@ impl Readers {
     }
 
     /// The timestamp lead for a journal whose append latency is `append`. Zero if the latency has
-    /// not been measured, or if no node is subscribed to closed timestamps.
+    /// not been measured, or if neither this node nor any subscriber wants closed timestamps.
     pub fn lead(&self, append: Option<u64>) -> u64 {
         append.filter(|_| !self.is_empty()).unwrap_or_default()
     }

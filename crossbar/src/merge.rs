@@ -216,8 +216,9 @@ impl Merge {
             return Err(MergeError::OutOfOrder { journal, last: queue.delivered, position });
         }
         let all = transactions(&entry);
-        // After a restart, an entry that storage had applied only in part is delivered again. Skip
-        // its transactions at or below the watermark from which the merge started.
+        // The position from which the merge started may lag behind its starting watermark, for
+        // example if storage had applied only part of an entry before a restart. So skip the
+        // transactions at or below that watermark, which are already applied.
         let skipped = all.iter().take_while(|one| one.tau_commit <= queue.started_at).count();
         let mut last = queue.complete;
         for one in &all[skipped..] {

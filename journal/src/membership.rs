@@ -104,7 +104,8 @@ pub enum Remainder {
     Majority,
     /// Exactly half of the voters survive. Together they have every committed entry.
     Half,
-    /// Fewer than half of the voters survive, so committed entries may be missing.
+    /// Committed entries may be missing: fewer than half of the voters survive, or only half
+    /// survive while the voters were being changed.
     Minority,
 }
 

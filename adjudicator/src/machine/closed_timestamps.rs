@@ -152,8 +152,9 @@ impl Adjudicator {
         closed.plus_nanos(room) > self.ceiling
     }
 
-    /// Appends a new ceiling that is `stride_nanos` above `needed`. Only one ceiling append is in
-    /// flight at a time. A waiting request for which the new ceiling is too low raises it again.
+    /// Appends a new ceiling that is at least `stride_nanos` above both `needed` and the clock.
+    /// Only one ceiling append is in flight at a time. A waiting request for which the new ceiling
+    /// is too low raises it again.
     pub(super) fn raise_ceiling(
         &mut self,
         now: ClockReading,

@@ -82,8 +82,9 @@ impl Adjudicator {
         }
     }
 
-    /// Adopts the previous leader's handover if it is from the preceding term and reaches the
-    /// journal position at which this leadership starts. Returns whether it was adopted.
+    /// Adopts the previous leader's handover if it covers everything before this leadership: it
+    /// must be from the preceding term, and end exactly at the journal position at which this
+    /// leadership starts. Returns whether it was adopted.
     pub(super) fn adopt(&mut self, leadership: Leadership) -> bool {
         let Transfer { offered, has_answered_unknown, given_in, .. } =
             std::mem::take(&mut self.transfer);

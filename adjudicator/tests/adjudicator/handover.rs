@@ -113,6 +113,7 @@ fn handover_preserves_conflicts_and_outcomes_across_successors() {
     assert_eq!(leader.commit(write(4, 4, START)), next, "it does not wait for the ceiling");
 }
 
+/// The floor must rise whether the handover leaves out keys or transaction outcomes.
 #[test]
 fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
     let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };

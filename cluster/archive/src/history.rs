@@ -98,9 +98,10 @@ pub fn with_heads(
 }
 
 /// Checks whether `position` is on this node's journal history. `applied` is local storage's
-/// watermark, read before the call. If the archive or standby started from a snapshot instead of
-/// from individual commits, `snapshot` is that snapshot's timestamp; otherwise it is zero. Fails
-/// with [`Error::Trimmed`] if the journals no longer reach back to the position.
+/// watermark, read before the call. If the archive or standby started from a snapshot, it has not
+/// seen the individual commits in that snapshot, and `snapshot` is at or after the snapshot's
+/// timestamp; otherwise it may be zero. Fails with [`Error::Trimmed`] if the journals no longer
+/// reach back to the position.
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 
 const MAX_NAME_BYTES: usize = 63;
-/// The archive records a change in the offset between commit timestamps and wall time only if it is
-/// larger than this.
+/// The archive records a change in the offset between commit timestamps and wall time only if the
+/// change is larger than this, or if the offset returns to zero.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
 /// When the offset between commit timestamps and wall time shrinks gradually, it is recorded in
 /// small steps, and each step skips some wall time. A skip shorter than this is treated as such a

@@ -83,8 +83,9 @@ impl Peers {
     /// `None` means that they need no entries, and an empty map that they may need all.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        // A former primary that is switching over or fenced must still read its own journals at the
-        // fork, so keep every entry even if no other cluster needs it.
+        // A primary that has stopped writes for a switchover, or a fenced former primary, must
+        // still read its own journals at the fork. So keep every entry even if no other cluster
+        // needs it.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }

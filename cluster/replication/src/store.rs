@@ -160,7 +160,8 @@ pub struct Updated {
 
 pub struct Store {
     pub source: Source,
-    /// Submits commits directly, bypassing the [`crate::Gate`] that fences writes on a standby.
+    /// Submits commits directly, bypassing the [`crate::Gate`] that fences writes while the cluster
+    /// is read-only.
     pub commits: Arc<dyn Commit>,
     pub clock: Arc<dyn Clock>,
     pub version: ActiveVersion,

@@ -63,8 +63,8 @@ pub(crate) struct Writer {
     pub segments: Vec<WrittenSegment>,
     /// Each group's metadata as of the last written record. It may lag the shared state.
     pub metadata: BTreeMap<u32, GroupMetadata>,
-    /// The batch being written. It is empty between batches, and is kept so that its buffers are
-    /// reused.
+    /// An empty batch, kept so that its buffers are reused. The writer takes it out of this field
+    /// while it writes a batch.
     pub batch: Batch,
     pub metrics: WriterMetrics,
 }

@@ -235,6 +235,9 @@ mod tests {
         assert_eq!(step(&mut coordinator, Event::Reply(unavailable())), []);
     }
 
+    /// If the request was sent again, the refusal aborts the commit only once a status query has
+    /// confirmed it.
+    ///
     /// Checks: A1
     #[test]
     fn unavailable_refusal_aborts_commit_only_if_the_request_was_sent_once() {

@@ -69,7 +69,7 @@ pub struct Leadership {
     pub term: u64,
     /// No timestamp above this was ever closed.
     pub ceiling: Timestamp,
-    /// The journal holds no commit with a timestamp above this one.
+    /// No transaction was ever committed in this journal with a timestamp above this one.
     pub last_commit: Timestamp,
     /// The position of the last entry from before this term.
     pub position: Position,

@@ -68,9 +68,9 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// The id for table `number` in the id range of tables whose keys are hashed to shards in full,
-/// rather than by their leading bits. A number that is too large for that range is used as the id
-/// unchanged.
+/// The id for table `number` in the id range of tables that are sharded by all but the last 12 bits
+/// of each key, rather than by its leading bits. A number that is too large for that range is used
+/// as the id unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }

@@ -15,8 +15,9 @@ use std::time::Duration;
 /// values.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// When tests make the thresholds tiny, each threshold still grows with the work done: it is at
-/// least the number of units handled so far, divided by this constant. See [`Threshold::after`].
+/// When tests make the thresholds tiny, each threshold still grows with the work done: it rises to
+/// the number of units handled so far divided by this constant, but not above its normal value. See
+/// [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
 /// Turns on the test mode in which all thresholds are tiny. It applies to the whole process, and

@@ -149,9 +149,9 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
     // there is no edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // Each stored pin object records the number of the last manifest edit. If that number is above
-    // the last edit listed, then either the edit was lost or it was created after the listing. List
-    // the edits again to tell which.
+    // Each stored pin object records the number of the manifest edit that was the last when the
+    // object was written. If that number is above the last edit listed, then either the edit was
+    // lost or it was created after the listing. List the edits again to tell which.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

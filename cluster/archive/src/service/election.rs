@@ -11,8 +11,9 @@ use crate::archiver::OnGap;
 
 const SILENCE: Duration = Duration::from_secs(2);
 const STAGGER: Duration = Duration::from_secs(1);
-/// A node's rank is the number of candidates with a lower id, and a higher rank waits longer before
-/// it tries to become the archiver. Ranks are capped at this value.
+/// A node's rank is the number of candidates with a lower id, not counting the previous archiver. A
+/// node with a higher rank waits longer before it tries to become the archiver. Ranks are capped at
+/// this value.
 const MAX_RANK: usize = 4;
 /// If this node's journals no longer have the entries that the archive needs next, the node waits
 /// this long for another node to become the archiver. Then it continues the archive itself, leaving

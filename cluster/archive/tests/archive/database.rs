@@ -263,8 +263,8 @@ impl Database {
         self.storage.collect(u64::MAX).expect("collected");
     }
 
-    /// Makes `commits` random commits within `seconds` of simulated time. Some of them increment
-    /// one row from all journals at the same timestamp.
+    /// Makes `commits` random changes within `seconds` of simulated time. Some of them increment
+    /// one row from several journals at the same timestamp, with one commit in each journal.
     pub fn work(&mut self, random: &mut StdRng, commits: u64, seconds: u64) {
         let end = self.now.plus_nanos(seconds * SECOND);
         for _ in 0..commits {

@@ -119,8 +119,8 @@ impl Replication {
         if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {
             return Err(Error::Unavailable(format!("node {node} is starting or has no quorum")));
         }
-        // Refuse requests until this node is ready, because a new cluster has no catalog before its
-        // first node serves SQL.
+        // If the cluster has no replication record yet, refuse requests until this node is ready,
+        // because a new cluster has no catalog before its first node serves SQL.
         if !self.is_global() && !self.is_ready.get().is_some_and(|is_ready| is_ready()) {
             return Err(Error::Unavailable(format!("node {node} is not ready")));
         }
