@@ -100,6 +100,12 @@ impl Checkpoint {
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)
     }
 
+    /// Whether `tau` is the timestamp of this checkpoint's last write or of its last commit. The
+    /// second test is for checkpoints from release 0.2.0, which does not count a marker as a write.
+    pub fn ends_at(&self, tau: Timestamp) -> bool {
+        self.last_write == tau || self.position.last_commit.is_some_and(|(_, last)| last == tau)
+    }
+
     /// Whether this checkpoint includes a write that `other` may lack. Both must be of the same
     /// timeline.
     pub fn is_ahead_of(&self, other: &Checkpoint) -> bool {

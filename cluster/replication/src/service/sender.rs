@@ -75,11 +75,11 @@ impl Replication {
         match self.check_on_history(&fork.position, fork.last_write).await {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
-            // A switching primary's last transition is its marker, and so is the fork's last write.
-            // If the two differ, this cluster was rolled back and may have commits of its own.
-            Err(Error::Trimmed) => match self.store.state_written_at()? == Some(fork.last_write) {
-                true => Ok(ForkCheck::Trimmed),
-                false => Ok(ForkCheck::Diverged),
+            // A switching primary's last state transition is its marker. If the fork has another
+            // marker, this cluster was rolled back and may have commits of its own.
+            Err(Error::Trimmed) => match self.store.state_written_at()? {
+                Some(marker_at) if fork.ends_at(marker_at) => Ok(ForkCheck::Trimmed),
+                Some(_) | None => Ok(ForkCheck::Diverged),
             },
             Err(error @ (Error::Unavailable(_) | Error::Refused(_) | Error::Removed)) => Err(error),
         }
