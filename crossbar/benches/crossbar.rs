@@ -1,5 +1,6 @@
-//! The cost of making one commit visible with 4 and 16 journals (deliver, close the others, merge,
-//! apply), and the cost of the merge alone per transaction.
+//! Benchmarks the cost of making one commit visible with 4 and 16 journals: delivering it, closing
+//! its timestamp in the other journals, merging and applying. Also measures the cost of the merge
+//! alone per transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! The crossbar's handle: journals deliver entries to it, and readers wait on it for the watermark.
 //!
-//! Callers only add to the inbox and wake the driver. Merging, requesting closed timestamps and
-//! applying all happen on the driver's thread. While it applies one batch, new entries and waiters
-//! accumulate, so under load one round of requests serves all of them.
+//! Callers only add to an inbox and wake the crossbar's thread, the driver. Merging, requesting
+//! closed timestamps and applying to storage all happen on that thread. While it applies one batch,
+//! new entries and waiters accumulate, so under load one round of requests for closed timestamps
+//! serves all of them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -23,7 +24,8 @@ use crate::inbox::{Inbox, Input, Shared};
 use crate::merge::{Merge, size_of_entry};
 use crate::waiters::WaiterId;
 
-/// Merges all journals for all subscribers.
+/// Merges the transactions of all journals into one ordered stream, and delivers it to subscribers
+/// such as storage.
 pub struct Crossbar {
     shared: Arc<Shared>,
 }

@@ -27,13 +27,13 @@ use crate::metrics::Metrics;
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// When a node has had no readers for [`NO_READERS_AFTER`], the driver pauses this long between
-/// iterations to batch work. Each iteration may send a request to every leader and always writes to
-/// storage. The first reader ends the pause.
+/// When no reader has waited on this node for [`NO_READERS_AFTER`], the crossbar pauses this long
+/// between iterations, to batch work. Batching pays because each iteration writes to storage and
+/// may send a request to every leader. The first reader ends the pause.
 const BATCHING_DELAY: Duration = Duration::from_millis(10);
 const NO_READERS_AFTER: Duration = Duration::from_millis(500);
 
-/// Wakes the driver when an adjudicator answers a request to close a timestamp.
+/// Wakes the crossbar's main loop when an adjudicator answers a request to close a timestamp.
 struct DriverWaker(Arc<Shared>);
 
 impl Wake for DriverWaker {
@@ -44,7 +44,7 @@ impl Wake for DriverWaker {
 
 type CloseResult = Result<ClosedTimestamp, CloseTimestampError>;
 
-/// The result of one iteration of the driver's loop.
+/// The result of one iteration of the crossbar's main loop.
 enum Turn {
     Progress,
     Idle,
@@ -59,18 +59,17 @@ pub struct Driver {
     adjudicators: Arc<dyn TimestampCloser>,
     subscribers: Vec<Arc<dyn DeliverySink>>,
     close_requests: BTreeMap<JournalId, BoxFuture<CloseResult>>,
-    /// A delivery that some subscribers have yet to apply, and the number of subscribers that have
-    /// applied it.
+    /// A batch of merged transactions that not all subscribers (such as storage) have applied yet,
+    /// and the number of subscribers that have applied it.
     undelivered: Option<(Delivery, usize)>,
     backoff: Option<Duration>,
     /// The journals whose request to close a timestamp has failed. They are asked again only after
-    /// a backoff. A failure wakes the driver, so without the backoff the driver would retry in a
-    /// busy loop.
+    /// a backoff, because a failure wakes this loop, which would otherwise retry without a pause.
     backing_off: BTreeSet<JournalId>,
     /// The highest timestamp that an adjudicator is willing to close, set when it has rejected a
     /// request as too far ahead. Timestamps above it are requested again only after the backoff.
     cap: Option<Timestamp>,
-    /// Whether the driver's last pause for batching ran to its end, without being interrupted by a
+    /// Whether the last pause for batching work ran to its end, without being interrupted by a
     /// reader.
     has_delayed: bool,
     waker: Waker,
@@ -129,8 +128,9 @@ impl Driver {
         self.end(result)
     }
 
-    /// Whether anything needs prompt delivery: a reader waits for the watermark, a journal waits
-    /// for room in the backlog, or a reader has arrived since the last call.
+    /// Whether commits should be delivered without a batching delay: a reader waits for the
+    /// watermark, a journal waits for room in the crossbar's buffer, or a reader has arrived since
+    /// the last call.
     fn has_readers(&self) -> bool {
         let inbox = self.shared.inbox.lock();
         let waits = inbox.waiters.highest().is_some() || inbox.backlog.has_waiters();
@@ -205,7 +205,7 @@ impl Driver {
         }
     }
 
-    /// Marks the driver as stopped, which fails all current and future waits for the watermark.
+    /// Marks the crossbar as stopped, which fails all current and future waits for the watermark.
     fn end(self, result: Result<(), String>) -> Result<(), String> {
         let reason = result.clone().err().unwrap_or_else(|| "the node is stopping".to_owned());
         let mut inbox = self.shared.inbox.lock();
@@ -254,8 +254,9 @@ impl Driver {
         Ok(progress)
     }
 
-    /// Feeds the inbox to the merge. Returns the timestamp that the watermark should reach: the
-    /// newest buffered commit or the highest waiter, whichever is later.
+    /// Passes all queued journal entries and closed timestamps to the merge. Returns the timestamp
+    /// that the watermark should reach: that of the newest buffered commit, or the highest one that
+    /// a reader waits for, whichever is later.
     fn take_inbox(&mut self) -> Result<Timestamp, MergeError> {
         let mut inbox = self.shared.inbox.lock();
         let inputs = std::mem::take(&mut inbox.inputs);
@@ -269,7 +270,7 @@ impl Driver {
                         self.merge.deliver(journal, position, entry)?;
                     }
                 }
-                // Ignore a push for an unknown journal.
+                // The only possible error, a closed timestamp for an unknown journal, is ignored.
                 Input::Pushed(closed) => drop(self.merge.close_pushed(closed)),
             }
         }
@@ -301,8 +302,8 @@ impl Driver {
             Ok(closed) => return self.merge.close(closed),
             Err(CloseTimestampError::TooFarAhead { at_most }) => {
                 self.cap = Some(self.cap.map_or(at_most, |cap| cap.min(at_most)));
-                // Run the driver again at once: the rejected timestamp was too high, but other
-                // waiters may need a lower one.
+                // Run the main loop again at once. The adjudicator refused to close a timestamp
+                // this high, but other readers may be waiting for a lower one.
                 self.shared.signalled.store(true, Ordering::SeqCst);
             }
             Err(error) => {
@@ -358,8 +359,8 @@ impl Driver {
     /// waiters.
     fn apply_delivery(&mut self) -> Result<bool, String> {
         let Some((delivery, taken)) = &mut self.undelivered else {
-            // Entries that are replayed after a restart produce no delivery, but their bytes must
-            // still be removed from the backlog.
+            // Entries that are replayed after a restart produce nothing to apply, but their bytes
+            // must still be subtracted from the count of buffered bytes that causes back-pressure.
             self.free_backlog();
             return Ok(false);
         };

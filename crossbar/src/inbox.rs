@@ -1,5 +1,5 @@
-//! The state that the crossbar's handle shares with its driver: the inbox, the watermark and the
-//! wake-up flags.
+//! The state that the crossbar's handle shares with its main loop (the driver): the inbox, the
+//! watermark and the wake-up flags.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,8 @@ use protocol::{JournalId, Timestamp};
 use crate::backlog::Backlog;
 use crate::waiters::Waiters;
 
-/// An event in the driver's inbox.
+/// An event for the crossbar's main loop: committed journal entries, or a closed timestamp that an
+/// adjudicator sent unasked.
 pub(crate) enum Input {
     Entries(JournalId, Vec<(Position, Arc<JournalEntry>)>),
     Pushed(PushedClosedTimestamp),
@@ -32,18 +33,20 @@ pub(crate) struct Shared {
     pub inbox: Mutex<Inbox>,
     pub watermark: AtomicU64,
     pub stop: AtomicBool,
-    /// Set by a caller that has work for the driver. The driver clears it before it reads the
-    /// inbox.
+    /// Set by a caller that has work for the crossbar's main loop. The loop clears it before it
+    /// reads its inbox.
     pub signalled: AtomicBool,
-    /// Set when a reader waits or a closed timestamp is pushed. The driver clears it.
+    /// Tells the crossbar's main loop to deliver without delay. It is set when a reader waits for
+    /// the watermark or an adjudicator pushes a closed timestamp, and the loop clears it.
     pub is_urgent: AtomicBool,
     pub thread: Mutex<Option<Thread>>,
-    /// Wakes the driver if it runs as a task. `thread` is used otherwise.
+    /// Wakes the crossbar's main loop if it runs as an async task. If it runs as a thread, `thread`
+    /// is used instead.
     pub task: Mutex<Option<Waker>>,
 }
 
 impl Shared {
-    /// Wakes the driver if it is not awake already.
+    /// Wakes the crossbar's driver (its main loop), unless it has already been signalled.
     pub fn signal(&self) {
         if self.signalled.swap(true, Ordering::AcqRel) {
             return;
@@ -58,7 +61,8 @@ impl Shared {
         }
     }
 
-    /// Wakes the driver like [`Shared::signal`], and also ends its pause for batching.
+    /// Wakes the crossbar's main loop like [`Shared::signal`], and also cuts short any pause that
+    /// it is making to batch work.
     pub fn signal_urgently(&self) {
         if !self.is_urgent.swap(true, Ordering::SeqCst)
             && let Some(thread) = self.thread.lock().as_ref()

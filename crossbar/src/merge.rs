@@ -33,8 +33,8 @@ pub enum MergeError {
     /// A journal delivered an entry whose position is not above the previous entry's.
     #[error("journal {journal} delivered position {} after {}", position.0, last.0)]
     OutOfOrder { journal: JournalId, last: Position, position: Position },
-    /// A journal delivered a commit at or below a timestamp up to which it had already delivered
-    /// all commits.
+    /// A journal delivered a commit too late: it was already known to have delivered all commits up
+    /// to `complete`, and this commit is at or below that timestamp.
     #[error(
         "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
     )]
@@ -46,7 +46,8 @@ pub enum MergeError {
 struct JournalQueue {
     /// The entries that still have transactions to release to storage, in position order.
     entries: VecDeque<(Position, Arc<JournalEntry>)>,
-    /// The number of released transactions in the first entry of `entries`.
+    /// How many transactions of the first entry in `entries` have already been passed on to
+    /// storage.
     released_of_first: usize,
     /// The position of the last entry received from this journal.
     delivered: Position,
@@ -57,8 +58,9 @@ struct JournalQueue {
     /// Closed timestamps that cannot be used yet, because the entry at their `after` position has
     /// not arrived.
     closed: VecDeque<ClosedTimestamp>,
-    /// Pushed closed timestamps that cannot be used yet, because the commits that were in flight
-    /// when they were sent have not arrived. Ordered by `in_flight_up_to`.
+    /// Closed timestamps that the adjudicator sent unasked and that cannot be used yet, because the
+    /// commits that were being appended at that time have not arrived. Ordered by
+    /// `in_flight_up_to`.
     pushed: VecDeque<PushedClosedTimestamp>,
     /// Bytes of the entries dropped since the last [`Merge::take_freed_bytes`].
     freed_bytes: usize,
@@ -118,8 +120,8 @@ impl JournalQueue {
         }
     }
 
-    /// The timestamp up to which the journal will have delivered all commits, once the entries that
-    /// the closed timestamps in `closed` wait for have arrived.
+    /// The timestamp up to which this journal will be complete (no more commits at or below it will
+    /// arrive) once all closed timestamps queued in `closed` have taken effect.
     fn closed_up_to(&self) -> Timestamp {
         self.closed.iter().fold(self.complete, |most, closed| most.max(closed.up_to))
     }
@@ -132,7 +134,7 @@ fn transactions(entry: &JournalEntry) -> &[DecidedTransaction] {
     }
 }
 
-/// The size that an entry counts for in the backlog.
+/// The number of bytes that a buffered entry counts for against the crossbar's back-pressure limit.
 pub(crate) fn size_of_entry(entry: &JournalEntry) -> usize {
     const PER_TRANSACTION: usize = 64;
     const PER_WRITE: usize = 64;
@@ -153,8 +155,8 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// Starts from a subscriber's state: it has applied everything up to `watermark`, and each
-    /// journal up to its position.
+    /// Creates a merge that continues from what storage has already applied: all commits up to
+    /// `watermark`, and each journal up to its position in `journals`.
     pub fn new(journals: &BTreeMap<JournalId, Position>, watermark: Timestamp) -> Merge {
         let queues = journals
             .iter()
@@ -173,8 +175,8 @@ impl Merge {
         self.buffered
     }
 
-    /// The bytes per journal, by [`size_of_entry`], of the entries completely released since the
-    /// last call.
+    /// For each journal, the size of the entries whose transactions have all been passed on to
+    /// storage since the last call. Sizes are measured by [`size_of_entry`].
     pub fn take_freed_bytes(&mut self) -> impl Iterator<Item = (JournalId, usize)> + '_ {
         let freed = self.queues.iter_mut().filter(|(_, queue)| queue.freed_bytes > 0);
         freed.map(|(journal, queue)| (*journal, std::mem::take(&mut queue.freed_bytes)))
@@ -254,9 +256,9 @@ impl Merge {
         if closed.after <= queue.delivered {
             queue.complete = queue.complete.max(closed.up_to);
         } else if queue.closed.back().is_some_and(|last| last.after >= closed.after) {
-            // This closed timestamp arrived out of order. Insert it in the order of the `after`
-            // positions instead of dropping it, because it may take effect sooner than those behind
-            // it.
+            // This closed timestamp arrived out of order. Keep it, because it may take effect
+            // sooner than some that are already queued. The queue stays sorted by the journal
+            // position `after` that each one waits for.
             let place = queue.closed.partition_point(|other| other.after <= closed.after);
             queue.closed.insert(place, closed);
         } else {
@@ -269,10 +271,10 @@ impl Merge {
         Ok(())
     }
 
-    /// Adds a closed timestamp that an adjudicator pushed while some commits below it may still
-    /// have been in flight. It takes effect once the journal is complete up to `in_flight_up_to`.
-    /// By then those commits have been delivered, because no other closed timestamp can cover a
-    /// commit that is not durable yet.
+    /// Adds a closed timestamp that an adjudicator sent while some commits below it may still have
+    /// been in flight. It takes effect only once the journal is known to have delivered all commits
+    /// up to `in_flight_up_to`. That knowledge includes the commits that were in flight, because no
+    /// other closed timestamp can cover a commit that is not durable yet.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

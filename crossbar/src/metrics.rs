@@ -2,7 +2,8 @@
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
-/// Metric handles, registered once because the driver updates them in its inner loop.
+/// The crossbar's metric handles. They are registered once, because its main loop updates them in
+/// every iteration.
 pub struct Metrics {
     pub deliveries: Counter,
     pub transactions: Counter,

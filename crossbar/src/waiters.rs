@@ -9,7 +9,7 @@ use protocol::Timestamp;
 /// error and may retry.
 pub const MAX_WAITERS: usize = 100_000;
 
-/// The awaited timestamp and a unique number.
+/// Identifies a waiter: the timestamp that it waits for, and a unique number.
 pub type WaiterId = (Timestamp, u64);
 
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! The crossbar with its thread: it asks only lagging journals to close, wakes waiters, and
-//! survives failures.
+//! Tests of the crossbar with its thread running. It must request closed timestamps only from
+//! journals that lag, wake waiting readers, and survive failures.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use uuid::Uuid;
 
-/// Closes every requested timestamp, and counts the requests per journal.
+/// Fake adjudicators that close every requested timestamp, and count the requests per journal.
 #[derive(Default)]
 struct Adjudicators {
     asked: Mutex<BTreeMap<JournalId, usize>>,
@@ -148,7 +148,7 @@ fn commit_is_visible_after_each_other_journal_closes_its_timestamp_once() {
     assert!(world.crossbar.watermark() >= Timestamp(150));
     let expected = BTreeMap::from([0, 1, 3].map(|journal| (JournalId(journal), 1)));
     assert_eq!(*world.adjudicators.asked.lock(), expected);
-    // The watermark is already past 140, so no request is sent.
+    // The watermark is already past 140, so no adjudicator is asked to close a timestamp.
     world.wait_for(140).expect("reached");
     assert_eq!(*world.adjudicators.asked.lock(), expected);
     assert_eq!(world.crossbar.backlog_bytes(), 0);
@@ -158,7 +158,8 @@ fn commit_is_visible_after_each_other_journal_closes_its_timestamp_once() {
 #[test]
 fn watermark_reaches_the_last_commit_without_readers() {
     let world = world(2);
-    // Long enough for the driver to start its batching delay.
+    // Commit for 600 ms without any reader, which is long enough for the crossbar to start delaying
+    // its deliveries in order to batch them.
     let (begun, mut last) = (Instant::now(), 0_u64);
     while begun.elapsed() < Duration::from_millis(600) {
         last += 1;
@@ -244,9 +245,9 @@ fn concurrent_committers_all_see_their_own_commits() {
                 for _ in 0..EACH / 8 {
                     let journal = committer % 4;
                     let tau = {
-                        // Holding `turn` makes the commits arrive in timestamp order. The crossbar
-                        // asks to close only timestamps up to the newest commit, so no later commit
-                        // falls below a closed timestamp.
+                        // Holding the mutex `turn` makes the commits arrive in timestamp order. The
+                        // crossbar asks to close only timestamps up to the newest commit, so no
+                        // later commit falls below a closed timestamp.
                         let _turn = turn.lock();
                         let tau = clock.fetch_add(1, Ordering::SeqCst);
                         let mut position = journals[journal as usize].lock();
@@ -268,8 +269,8 @@ fn concurrent_committers_all_see_their_own_commits() {
 
 #[test]
 fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
-    // The watermark starts at 100, so the transaction at 50 counts as a replay and causes no
-    // delivery.
+    // The watermark starts at 100, so a transaction at 50 counts as already applied and is not
+    // delivered to storage.
     for tau in [50, 150] {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
         let adjudicators = Arc::new(Adjudicators::default());

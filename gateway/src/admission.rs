@@ -41,7 +41,7 @@ impl Counts {
 /// The connection counts and limits of one gateway.
 pub struct Admission {
     counts: Mutex<Counts>,
-    /// Notified whenever a slot is released.
+    /// Notified whenever a connection stops counting against one of the limits.
     ended: Notify,
     maximum_connections: usize,
     reserved_connections: usize,

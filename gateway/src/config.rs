@@ -54,8 +54,9 @@ pub struct GatewayConfig {
     /// rejected with 53400.
     pub connection_rate: Option<u32>,
     pub validate: Validate,
-    /// The secret from which the mock salts of unknown roles are derived. The nodes of a cluster
-    /// should share it. Random if `None`.
+    /// The secret from which fake SCRAM salts are derived, so that a login with an unknown role
+    /// looks like any other. The nodes of a cluster should share it. A random secret is used if
+    /// this is `None`.
     pub mock_secret: Option<[u8; 32]>,
     /// The number of threads that serve connections. With zero, connections run on the runtime that
     /// started the gateway.

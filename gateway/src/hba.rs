@@ -132,7 +132,8 @@ pub struct Rule {
     pub addresses: Addresses,
     pub method: &'static str,
     pub client_certificate: ClientCertificate,
-    /// `None` if the rule's connection type never matches.
+    /// The authentication method; `None` if the rule's connection type (such as `local`) can never
+    /// match a connection to the gateway.
     auth_method: Option<AuthMethod>,
 }
 

@@ -65,7 +65,8 @@ fn hba_lines_parse_as_in_postgresql() {
         ("host all all all,all trust", "multiple values specified for host address"),
         ("host all all all trust,reject", "multiple values specified for authentication type"),
         ("host all /a( all trust", "invalid regular expression \"a(\""),
-        // PostgreSQL accepts the following lines.
+        // The following lines are valid in PostgreSQL, but use features that Quorate does not
+        // support.
         ("host all all all ldap", "authentication method \"ldap\" is not supported"),
         (
             "host all all samehost trust",

@@ -29,7 +29,8 @@ pub struct TlsContext {
     pub scram: ScramServerAuth,
 }
 
-/// The request that ends the negotiation.
+/// What the client asks for once TLS has been negotiated: a session, or the cancellation of a
+/// statement.
 pub enum ClientRequest {
     Session(Startup),
     Cancel { process_id: i32, key: Vec<u8> },

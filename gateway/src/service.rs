@@ -57,8 +57,8 @@ const TERMINATE_GRACE: Duration = Duration::from_secs(5);
 /// unread input would reset the connection, and the client could lose the error.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
-/// If query processors hand a session straight back this many times in a row, the gateway pauses
-/// before each further attempt.
+/// If query processors return a session to the gateway immediately this many times in a row, the
+/// gateway pauses before each further attempt to hand it to one.
 const QUICK_RETURNS: u32 = 8;
 const RETURN_PAUSE: Duration = Duration::from_millis(10);
 
@@ -176,8 +176,8 @@ impl Gateway {
         self.shared.admission.unauthenticated()
     }
 
-    /// Resolves when no client has connected or been logging in for `period`, counted from now at
-    /// the earliest.
+    /// Resolves once a whole `period`, starting now or later, has passed in which no client has
+    /// connected or been logging in.
     pub async fn until_no_new_connections(&self, period: Duration) {
         loop {
             let (since, is_logging_in) = (Instant::now(), self.unauthenticated() > 0);
@@ -307,7 +307,8 @@ async fn handle_connection(
     }
 }
 
-/// A session's entry in the cancel registry and its admission slot. Dropping it releases both.
+/// A session's entry in the cancel registry, and its place in the count against the connection
+/// limits. Dropping this value releases both.
 struct RegisteredSession {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
@@ -627,7 +628,8 @@ async fn serve_session(shared: &Shared, admitted: Admitted) {
                 return;
             }
         }
-        // A draining processor returns sessions at once until the route changes. Avoid a busy loop.
+        // A draining query processor returns each session at once, until the supervisor selects
+        // another processor. Pause in that case, to avoid a busy loop.
         quick_returns = if began.elapsed() < RETURN_PAUSE { quick_returns + 1 } else { 0 };
         if quick_returns > QUICK_RETURNS {
             tokio::time::sleep(RETURN_PAUSE).await;

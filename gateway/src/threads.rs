@@ -14,9 +14,9 @@ use tokio::runtime::{Builder, Runtime};
 /// The maximum number of threads for long statements, per connection thread.
 const BLOCKING_THREADS: usize = 256;
 
-/// The runtimes of stopped gateways, by thread number, for reuse by the next gateway. They keep
-/// running, because sessions spawn tasks that the node still needs after a drain, such as the
-/// connection to another node.
+/// The tokio runtimes of stopped gateways, by thread number, for reuse by the next gateway. They
+/// keep running, because sessions spawn tasks on them that the node still needs after the gateway
+/// has stopped, such as a connection to another node.
 static RETIRED: Mutex<Vec<(usize, Runtime)>> = Mutex::new(Vec::new());
 
 fn take_retired(number: usize) -> Option<Runtime> {

@@ -14,7 +14,8 @@ use crate::error::{ConnectionError, fatal};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The user, database and credentials with which an unconfirmed login was accepted.
+/// The user, database and credentials of a login that was accepted while this node's catalog may
+/// have been out of date. The login is checked again later.
 pub struct Login {
     pub user: String,
     pub database: String,
@@ -22,8 +23,8 @@ pub struct Login {
 }
 
 impl Login {
-    /// Waits until the node has caught up, and terminates the session if the login is no longer
-    /// valid.
+    /// Waits until this node's catalog is up to date, and terminates the session if the login is no
+    /// longer valid.
     pub async fn confirm(&self, directory: &dyn Directory, session: &SessionHandle) {
         while !directory.catch_up().await {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -81,7 +82,7 @@ mod tests {
         }
     }
 
-    /// A directory that catches up on the third attempt, and returns the old password until then.
+    /// A fake lookup of roles that returns the old password until its third attempt to catch up.
     struct Lagging {
         attempts: AtomicU32,
         present: Option<RoleCredentials>,

@@ -30,8 +30,8 @@ const PAYLOAD_BYTES: usize = 300;
 const RECORD_BYTES: u64 = 344;
 const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// The real file system, recording the size of each vectored write. Each such write is one WAL
-/// batch.
+/// Wraps the real file system and records the size of each vectored write. Each such write is one
+/// WAL batch.
 #[derive(Default)]
 struct RecordingFiles {
     batches: Arc<Mutex<Vec<usize>>>,
@@ -117,8 +117,8 @@ impl File for RecordingFile {
     }
 }
 
-/// Closed-loop appenders. Each completion starts the next append on the writer's thread, which
-/// keeps thread wake-ups out of the measurement.
+/// Keeps a fixed number of appends in flight. Each completion starts the next append on the
+/// writer's thread, which keeps thread wake-ups out of the measurement.
 struct Appenders {
     log: Log,
     payload: Bytes,

@@ -243,7 +243,8 @@ impl Submitter {
             write = write.with_leader(term);
         }
         if let Err(fatal) = write.await {
-            // Raft has dropped the callback, so the caller gets `Unknown`.
+            // The Raft group has stopped and has dropped the append's callback, so the caller is
+            // told that the outcome is unknown.
             tracing::debug!(%fatal, "append to a stopped Raft group");
         }
     }

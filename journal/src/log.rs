@@ -93,9 +93,9 @@ pub struct LogConfig {
 /// The space kept free in each segment for votes, purge positions and snapshots, which must be
 /// written even on a full disk.
 const RESERVE_BYTES_MAX: u64 = 1 << 20;
-/// The first segment after a start is smaller, because zero-filling it delays the start. Every
-/// segment is zero-filled: a write to a block that is only preallocated would also update the file
-/// system's journal.
+/// The maximum size of the first WAL segment after a start. It is small, because filling the
+/// segment with zeros delays the start. Every segment is filled with zeros, because a write to a
+/// block that is only preallocated would also update the file system's journal.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 8 << 20;
 /// The smallest useful segment. It holds the header, the space reserved for votes and other
 /// metadata, and a few records.
@@ -111,7 +111,8 @@ impl LogConfig {
     }
 }
 
-/// The state shared by the WAL's handles, its writer and its housekeeper.
+/// The state shared by the WAL's handles, its writer thread, and the housekeeper thread that
+/// prepares and removes segments.
 pub(crate) struct Shared {
     pub config: LogConfig,
     pub files: Arc<dyn Files>,
@@ -123,7 +124,7 @@ pub(crate) struct Shared {
     pub runs_as_task: bool,
     /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
-    /// Wakes the housekeeper.
+    /// Wakes the housekeeper, the thread that prepares and removes segment files.
     pub housekeeping: Condvar,
     /// Notified after each attempt to prepare a spare segment.
     pub rotation: Condvar,
@@ -181,8 +182,8 @@ impl Log {
         Log::open_with(files, config, None)
     }
 
-    /// As [`Log::open`]. With a `latency`, the writer is a task of the current runtime instead of a
-    /// thread.
+    /// Opens the WAL like [`Log::open`]. If a simulated disk `latency` is given, the writer runs as
+    /// a task of the current tokio runtime instead of a thread.
     pub(crate) fn open_with(
         files: Arc<dyn Files>,
         config: LogConfig,
@@ -204,7 +205,7 @@ impl Log {
         Self::begin(files, config, recovered, latency)
     }
 
-    /// Makes the recovered tail durable and starts a new segment after it.
+    /// Makes the last recovered records durable, and starts a new segment after them.
     fn begin(
         files: Arc<dyn Files>,
         config: LogConfig,
@@ -446,7 +447,7 @@ impl Log {
         self.shared.state.lock().groups.get(&group)?.metadata.committed
     }
 
-    /// The last purged and the last entry of a group.
+    /// Returns the ids of a Raft group's last purged entry and of its last entry.
     pub fn bounds(&self, group: u32) -> (Option<EntryId>, Option<EntryId>) {
         let state = self.shared.state.lock();
         match state.groups.get(&group) {
@@ -494,18 +495,18 @@ impl Log {
         found.into_iter().map(|found| load(group, found)).collect()
     }
 
-    /// Becomes `Some` when the WAL is poisoned.
+    /// A watch channel whose value becomes `Some` when the WAL has failed permanently.
     pub fn failure(&self) -> watch::Receiver<Option<LogFailure>> {
         self.shared.failure.subscribe()
     }
 
-    /// The error with which the WAL rejects all further writes, if it is poisoned or closing.
+    /// The error with which the WAL rejects all further writes, if it has failed or is closing.
     pub(crate) fn refusal(&self) -> Option<LogFailure> {
         self.shared.state.lock().refusal()
     }
 
-    /// Poisons the WAL with `failure`, so that it acknowledges no more writes. Does nothing if the
-    /// WAL has already failed.
+    /// Stops the WAL permanently with `failure`, so that it acknowledges no more writes. Does
+    /// nothing if the WAL has already failed.
     pub(crate) fn stop(&self, failure: LogFailure) {
         if self.shared.state.lock().failure.is_none() {
             self.shared.poison(failure);

@@ -58,15 +58,18 @@ pub struct JournalConfig {
     /// The Raft election timeout. An election starts after about twice this time without a message
     /// from the leader.
     pub election_ms: u64,
-    /// This node's turn in the election that follows when the leader's process has exited.
+    /// When the leader's process exits, the voters campaign one after another. This decides whether
+    /// this node campaigns in the order of node ids or last.
     pub candidacy: Candidacy,
-    /// The granularity of trimming, in positions.
+    /// The number of journal entries between two consecutive points at which the log can be
+    /// trimmed.
     pub trim_stride: u64,
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].
     pub has_remote_readers: Option<watch::Receiver<bool>>,
-    /// The peers that have readers. Other peers get commit index updates with a later append, which
-    /// saves messages. `None` means that every peer has readers.
+    /// The peers on which sessions are reading, which need a new commit index at once. Other peers
+    /// get it with a later append, which saves messages. `None` means that every peer gets it at
+    /// once.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub simulated_latency: Option<DiskLatency>,
@@ -113,9 +116,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the WAL and starts the journals. `journals` pairs each journal with the position that
-    /// the sink has persisted; delivery starts after that position. Must be called within a tokio
-    /// runtime.
+    /// Opens the WAL and starts the journals. Committed entries are delivered to `sink`. `journals`
+    /// pairs each journal with the last position that `sink` has persisted; delivery starts after
+    /// that position. Must be called within a tokio runtime.
     pub async fn open(
         config: JournalConfig,
         files: Arc<dyn Files>,
@@ -187,9 +190,9 @@ impl Node {
         let is_new =
             self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
         if is_new && config.voters.contains(&config.node) {
-            // Write the first entry before openraft starts. Its `initialize` appends the entry and
-            // campaigns at once, so a single node would become leader before the write completes,
-            // and log a warning about the late completion.
+            // Write the first entry before openraft starts, instead of calling its `initialize`.
+            // That method appends the entry and campaigns at once, so a single node would become
+            // leader before the write completes, and log a warning about the late completion.
             let voters: BTreeSet<u64> = config.voters.iter().copied().collect();
             storage.bootstrap(voters).await.map_err(|error| consensus(error.to_string()))?;
         }
@@ -269,8 +272,9 @@ impl Node {
         });
     }
 
-    /// Returns the position to which each journal must be trimmed so that the WAL keeps `bytes` and
-    /// at most a few segments more. The result is empty if the WAL is already within that size.
+    /// Returns the position to which each journal must be trimmed so that the WAL shrinks to
+    /// `bytes`, plus at most a few segments. The result is empty if the WAL is already within that
+    /// size.
     pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
         let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
         let positions = self.running.iter().filter_map(|(journal, running)| {
@@ -353,9 +357,9 @@ fn raft_config(config: &JournalConfig) -> Config {
         cluster_name: "quorate".into(),
         heartbeat_interval: config.heartbeat_ms,
         election_timeout_min: config.election_ms,
-        // Followers reject votes until the leader has been silent for the maximum timeout, and a
-        // candidate waits a random timeout on top of that. The range spans several round trips, so
-        // split votes are rare.
+        // Followers reject vote requests until the leader has been silent for
+        // `election_timeout_max`, and a candidate waits a random timeout on top of that. The range
+        // of the random timeouts spans several round trips, so split votes are rare.
         election_timeout_max: config.election_ms + config.election_ms / 3,
         install_snapshot_timeout: 10_000,
         max_payload_entries: 128,
@@ -368,22 +372,22 @@ fn raft_config(config: &JournalConfig) -> Config {
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
-        // A leader that hears from no quorum stops sending for this long. If it can send but not
-        // receive, the pause lets the followers elect another leader.
+        // A leader that hears from no quorum stops sending for this long. If the leader can send
+        // but not receive, the pause lets the followers elect another one.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
         // A restarted leader must begin a new term, because its `Leadership` (the journal's state
         // at the start of its old term) is not persisted.
         enable_leader_restore: Some(false),
-        // Ticks drive heartbeats and elections. A single node needs neither, and should sleep when
-        // idle.
+        // openraft's timer ticks drive heartbeats and elections. A single node needs neither, and
+        // should sleep when idle.
         enable_tick: false,
         ..Config::default()
     }
 }
 
 /// Reacts to changes of the group's membership: enables openraft's timer ticks while the group has
-/// other members, and starts an election if this node is the only member. Also poisons the WAL if
-/// the group stops unexpectedly.
+/// other members, and starts an election if this node is the only member. If the group stops
+/// unexpectedly, this also marks the WAL as failed.
 async fn follow_membership(
     raft: RaftGroup,
     journal: JournalId,

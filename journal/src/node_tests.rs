@@ -189,7 +189,7 @@ async fn trim_frees_segments_and_keeps_unpersisted_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sink_back_pressure_delays_journal_delivery_but_not_appends() {
+async fn crossbar_back_pressure_delays_journal_delivery_but_not_appends() {
     let files = SimulatedFiles::new();
     for life in 0..3 {
         let sink = Arc::new(Sink::default());
@@ -245,7 +245,7 @@ async fn idle_single_node_does_no_io() {
         within(journal(&node, JournalId(id)).append(ceiling(1))).await.expect("appended");
     }
     let before = files.used();
-    // Longer than several heartbeat intervals and election timeouts.
+    // Sleep for longer than several heartbeat intervals and election timeouts.
     tokio::time::sleep(Duration::from_millis(700)).await;
     assert_eq!(files.used(), before);
     node.shutdown().await;

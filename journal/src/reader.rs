@@ -12,14 +12,16 @@ use protocol::{JournalId, Timestamp};
 use crate::group::types::from_log_entry;
 use crate::node::Node;
 
-/// One read returns at most this many bytes, but at least one entry.
+/// The maximum number of bytes that one read returns. A read returns at least one entry, even if
+/// that entry is larger.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Maps positions to Raft log indexes. They differ by the number of Raft's own entries so far.
+/// Maps journal positions to Raft log indexes. The two differ because Raft's own entries (blank and
+/// membership entries) have an index but no position.
 #[derive(Default)]
 pub(crate) struct PositionIndex {
-    /// Pairs of a position and the difference `index - position` that applies from that position
-    /// on, sorted by position.
+    /// Maps journal positions to Raft log indexes. Each pair holds a position and the difference
+    /// `index - position` that applies from that position on. Sorted by position.
     offsets: VecDeque<(Position, u64)>,
     last_index: u64,
 }
@@ -51,8 +53,9 @@ impl PositionIndex {
 }
 
 impl Node {
-    /// The next committed entries after `position`: empty if there are none yet, `None` if they
-    /// were trimmed. It sees every entry that was delivered to the sink. Blocks on the disk.
+    /// Reads the next committed entries after `position`. The result is empty if there are none
+    /// yet, and `None` if they were trimmed. Every entry that was delivered to the crossbar is
+    /// visible here. Blocks on the disk.
     pub fn read_after(
         &self,
         journal: JournalId,

@@ -41,7 +41,8 @@ use crate::node::{JournalConfig, Node};
 /// A summary of one journal's log on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
-    /// The term and index of the last entry. Tuples compare as Raft compares logs.
+    /// The term and index of the last entry. Comparing these tuples tells which log is more up to
+    /// date, as in a Raft election.
     pub last: Option<(u64, u64)>,
     /// The highest term that the node has seen.
     pub term: u64,
@@ -49,7 +50,7 @@ pub struct LogSummary {
     pub last_commit: Timestamp,
     /// Entries up to this position are trimmed and cannot be sent to other nodes.
     pub trimmed: Position,
-    /// The number of commits above the timestamp given to `summary`.
+    /// The number of commits above the timestamp that the caller passed to `Node::summary`.
     pub later_commits: u64,
 }
 
@@ -77,8 +78,9 @@ pub struct Takeover {
     pub voter: u64,
     /// The ids of all survivors.
     pub members: BTreeSet<u64>,
-    /// The term of the configuration entry that this node appends. It is above all earlier terms,
-    /// differs on each node, and is highest on the node `voter`.
+    /// The Raft term of the configuration entry that this node appends. It is above all earlier
+    /// terms and differs on each surviving node. The node that becomes the only voter (`voter`)
+    /// uses the highest.
     pub term: u64,
 }
 
@@ -86,8 +88,9 @@ fn read_entry(log: &Log, group: u32, index: u64) -> io::Result<Option<LogEntry>>
     Ok(log.read(group, index, index + 1, u64::MAX)?.pop())
 }
 
-/// Summarizes a group's log, and returns the index of the first entry with a commit above `above`.
-/// Reads backwards only as far as that entry.
+/// Summarizes a Raft group's log. Also returns the index of the first entry that contains a commit
+/// with a timestamp greater than `above`. The log is read from its end, and only as far as needed
+/// to find that entry.
 fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary, Option<u64>)> {
     let snapshot = log.snapshot(group).map(|bytes| MachineState::decode(&bytes));
     let snapshot = snapshot.transpose()?.unwrap_or_default();
@@ -118,7 +121,7 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
 }
 
 /// Returns the entry without its commits above the timestamp `cut`. An entry that loses all its
-/// commits becomes a ceiling entry, so that it still occupies its position.
+/// commits is replaced by a `Ceiling` entry, so that the positions of later entries do not change.
 fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
     let mut entry = from_log_entry(stored).map_err(io::Error::other)?;
     if let EntryPayload::Normal(proposal) = &entry.payload

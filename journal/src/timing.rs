@@ -16,8 +16,9 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Raises the election timeout to `minimum`. The heartbeat interval is unchanged, because
-    /// followers with a shorter timeout and fast failover both depend on it.
+    /// Raises the election timeout to at least `minimum`. The heartbeat interval is unchanged:
+    /// other nodes may have a shorter timeout, and the early election after a leader's process
+    /// exits is timed by that interval.
     pub fn with_min_election_timeout(self, minimum: Duration) -> Timing {
         let minimum_ms = u32::try_from(minimum.as_millis()).unwrap_or(u32::MAX);
         Timing { election_ms: self.election_ms.max(minimum_ms.into()), ..self }
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minimum_election_timeout_keeps_heartbeat_interval() {
+    fn raising_the_election_timeout_leaves_the_heartbeat_interval_unchanged() {
         let derived = for_round_trip(Duration::from_millis(60));
         let with_minimum = |ms| derived.with_min_election_timeout(Duration::from_millis(ms));
         assert_eq!(with_minimum(300), derived);

@@ -1,5 +1,5 @@
-//! Planned leader transfers. Roles that keep state at the leader pass it on before the successor's
-//! election starts.
+//! Planned leader transfers. Components that keep in-memory state on the leader send it to the next
+//! leader before that node's election starts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -25,7 +25,7 @@ pub type TransferGuard = Box<dyn Send>;
 /// leader transfer.
 pub trait LeaderState: Send + Sync {
     /// Stops changing this component's state for `journal`, and sends the state to the next leader
-    /// `to`. Resolves within a bounded time; the transfer goes on even if sending failed.
+    /// `to`. Resolves within a bounded time; the leader transfer goes on even if sending failed.
     fn hand_over(self: Arc<Self>, journal: JournalId, to: u64) -> BoxFuture<TransferGuard>;
 }
 
@@ -95,8 +95,9 @@ impl Node {
         self.transfers.active.lock().insert(journal, Stage::Electing);
         let elected = another_leads(raft.clone());
         runtime::spawn(async move {
-            // If no other node is elected in time, dropping the guards lets the components that
-            // handed over their state resume, provided that this node still leads.
+            // If no other node is elected in time, the transfer has failed. Dropping the guards
+            // then lets the components that sent their state to the intended leader resume work,
+            // provided that this node still leads.
             let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
             drop((guards, active));
         });

@@ -64,8 +64,8 @@ struct Cluster {
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
     election_ms: u64,
-    /// The nodes that have readers. The leader delays sending a new commit index to all other
-    /// nodes.
+    /// The nodes on which sessions are reading. The leader delays sending a new commit index to all
+    /// other nodes.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
 }
 
@@ -129,7 +129,7 @@ impl Cluster {
         Network::start(config, listener, services).expect("starts")
     }
 
-    /// Starts a node, or starts it again on its old disk at another address.
+    /// Starts a node, or restarts it on its old disk with a new address.
     async fn start(&mut self, number: u64, voters: &[u64], from: u64) {
         let services = Services::default();
         let network = self.network(number, 1, services.clone()).await;
@@ -389,11 +389,11 @@ async fn voter_is_removed_and_learner_from_another_cluster_is_never_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refused_connection_starts_election_before_timeout() {
+async fn refused_connection_to_leader_starts_raft_election_before_timeout() {
     let mut cluster = Cluster::three_of(Cluster { election_ms: 3_600_000, ..Cluster::new() }).await;
     for number in [2, 3] {
-        // Open a control connection to the leader, as a real node does to request closed
-        // timestamps.
+        // Open a connection to the leader for small urgent messages (`Class::Control`), as a real
+        // node does to request closed timestamps.
         let route =
             transport::Route { node: 1, class: Class::Control, service: ServiceId::Journal };
         let _ = transport::Transport::notify(

@@ -66,8 +66,9 @@ pub fn record(run: u64, commits: &[TransactionId], changes: &mut Changes) -> Res
     })
 }
 
-/// Deletes a bounded number of the stored commit ids that are obsolete: those from before the
-/// latest seeding (`run`), and those older than the retention period of outcomes.
+/// Deletes a bounded number of the commit ids that this standby has stored and no longer needs:
+/// those from before its latest full copy of the primary's rows (numbered `run`), and those older
+/// than the retention period of transaction outcomes.
 pub fn expire(
     storage: &dyn ReadStorage,
     run: u64,
@@ -79,8 +80,9 @@ pub fn expire(
     old.into_iter().try_for_each(|row| changes.push(row.key, Change::Delete))
 }
 
-/// Whether this cluster has applied a commit. `attempts` holds the transaction ids under which the
-/// commit was tried; all of them embed the same creation time.
+/// Whether this standby has applied a commit of the primary. `attempts` holds the transaction ids
+/// under which the commit was tried; all of them embed the same creation time. `run` is the number
+/// of the standby's latest full copy of the primary's rows.
 pub fn contains(storage: &dyn ReadStorage, run: u64, attempts: &[TransactionId]) -> Result<bool> {
     let Some(second) = attempts.first().and_then(|id| created_at(*id)) else { return Ok(false) };
     let rows =

@@ -1,5 +1,6 @@
-//! The latest summaries of the other clusters, and the values derived from them: journal retention,
-//! the RPO limit and the topology.
+//! Keeps the latest status summary of each other cluster. From the summaries it derives how much of
+//! the journals to keep, whether the standbys lag by more than the configured limit (RPO), and the
+//! topology.
 //!
 //! Times are readings of a monotonic clock. Nothing here is durable, so a cluster without a summary
 //! is assumed to be as far behind as possible.
@@ -17,7 +18,7 @@ use crate::state::Announcement;
 use crate::store::Record;
 use crate::timeline::TimelineId;
 
-/// A cluster that has sent no summary for this long is shown as disconnected.
+/// A cluster from which no status has arrived for this long is shown as disconnected.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(4);
 
 /// The state of a cluster, as one of its nodes reports it to other clusters.
@@ -25,15 +26,15 @@ const DISCONNECTED_AFTER: Duration = Duration::from_secs(4);
 pub struct Summary {
     pub announcement: Announcement,
     pub nodes: Vec<Node>,
-    /// Set on a standby: the timestamp up to which it has applied every commit of the timeline that
-    /// it follows.
+    /// If the cluster is a standby: the timestamp up to which it has applied every commit of the
+    /// primary that it follows.
     pub complete: Option<Timestamp>,
     pub lag_seconds: Option<f64>,
     pub active_version: ClusterVersion,
     pub supported_version: ClusterVersion,
 }
 
-/// One cluster's summary as forwarded by another cluster or node, with the summary's age.
+/// One cluster's status summary as forwarded by another cluster or node, with the summary's age.
 pub type Relayed = (Summary, Duration);
 
 #[derive(Default)]
@@ -103,7 +104,8 @@ impl Peers {
         record.others().filter_map(needed_by).reduce(archive::stream::earliest)
     }
 
-    /// Whether this primary has standbys, and all of them lag by more than the RPO limit.
+    /// Whether this primary has standbys, and all of them lag by more than the configured recovery
+    /// point objective (RPO).
     pub fn exceeds_rpo_limit(&self, record: &Record, now: Timestamp) -> bool {
         let Record { state, directory } = record;
         let (Some(limit), Some(timeline), true) =
@@ -124,8 +126,8 @@ impl Peers {
             .is_some_and(|best| Duration::from_nanos(now.nanos_since(best)) > limit)
     }
 
-    /// Describes the global database: returns the latest known timeline and a list of all clusters,
-    /// in which this cluster comes first.
+    /// Describes the primary and its standbys. Returns the id of the latest known timeline (one
+    /// primary's period of writing), and a list of all clusters in which this cluster comes first.
     pub fn clusters(
         &self,
         record: &Record,
@@ -136,8 +138,8 @@ impl Peers {
         let latest = timelines.fold(own.announcement.timeline, TimelineId::max);
         let describe = |cluster: Uuid, summary: Option<&Summary>, age: Duration, nodes: &[Node]| {
             let role = match summary.map(|one| (one.announcement.timeline, one.announcement.role)) {
-                // A removed standby is shown as fenced, because clients of every release avoid that
-                // role.
+                // A removed standby is reported with the role `Fenced`, because clients of every
+                // release avoid clusters with that role.
                 _ if record.directory.is_removed(cluster) => ClusterRole::Fenced,
                 Some((timeline, role)) if timeline == latest => role,
                 _ if cluster == latest.primary => ClusterRole::Primary,
@@ -178,11 +180,10 @@ mod tests {
     use crate::state::State;
     use crate::timeline::Checkpoint;
 
-    /// The switchover's target was promoted and has passed the primary role on to a third cluster,
-    /// before the old primary has learned of either change. The old primary must still keep its
-    /// journals.
+    /// In a switchover from A to B, B has become the primary and has already handed that role to C,
+    /// before A has learned of either change. A must still keep its journal entries.
     #[test]
-    fn primary_in_switchover_retains_journals_when_its_target_is_in_a_later_timeline() {
+    fn old_primary_keeps_journals_when_its_switchover_target_was_already_replaced() {
         let (own, target) = (Uuid::from_u128(1), Uuid::from_u128(2));
         let primary = State::first_primary(own, Default::default());
         let timeline = primary.timeline();

@@ -1,8 +1,8 @@
 //! Replication on a running node.
 //!
-//! Every node keeps a copy of the cluster's record, answers other clusters and runs commands. One
-//! node, the *coordinator*, also contacts the other clusters and applies the primary's commits. If
-//! two nodes both take that role, their commits conflict.
+//! Every node caches its cluster's stored replication state, answers other clusters and runs
+//! operator commands. One node, the *coordinator*, also contacts the other clusters and applies the
+//! primary's commits. If two nodes both take that role, their commits conflict.
 
 mod applier;
 mod cancel;
@@ -57,9 +57,9 @@ use crate::store::{self, Record, Store, blocking};
 use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
-/// A standby keeps its own journal entries for at least this long. It may be promoted at any
-/// moment, and other clusters would then need those entries before it has recomputed how much to
-/// retain.
+/// A standby keeps its own journal entries for at least this long. It may become the primary at any
+/// moment, and the other clusters would then need these entries before the new primary has worked
+/// out how much it must keep for them.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a starting primary waits to hear whether it has been replaced.
 const STARTUP_CHECK: Duration = Duration::from_secs(2);
@@ -72,7 +72,8 @@ pub struct Config {
     /// Returns how many bytes of journal entries this node can currently afford to keep for other
     /// clusters.
     pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// The data directory is a copy. `identity` then has the copy's cluster id, not the original's.
+    /// Whether the data directory is a copy of another cluster's. If so, `identity` has the copy's
+    /// cluster id, not the original's.
     pub is_copy: bool,
     /// The cluster from whose archive the data directory was restored or cloned.
     pub restored_from: Option<Uuid>,
@@ -85,8 +86,8 @@ pub struct Config {
     pub export_folder: PathBuf,
 }
 
-/// The timestamp up to which this standby has applied every commit of the primary. It is ahead of
-/// the stored checkpoint while the primary is idle.
+/// The timestamp up to which this standby has applied every commit of the primary. While the
+/// primary is idle, it is ahead of the position that the standby has stored durably.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Progress {
     timeline: TimelineId,
@@ -98,21 +99,23 @@ struct Progress {
 struct Memory {
     peers: Peers,
     local_peers: LocalPeers,
-    /// How far the standby has applied the primary's commits, and the uptime at which that last
-    /// advanced.
+    /// How far the standby has applied the primary's commits, and this node's uptime when it last
+    /// made progress.
     progress: Option<(Progress, Duration)>,
     /// The error that keeps this standby from following the primary, if any.
     error: Option<Error>,
     /// The clusters that have reported this cluster's removal.
     removal_informants: BTreeSet<Uuid>,
-    /// Whether this node has received a summary or a batch of commits from another cluster since it
-    /// last reported to the other nodes.
+    /// Whether this node has received a status summary or a batch of commits from another cluster
+    /// since its last report to the nodes of its own cluster.
     has_peer_updates: bool,
-    /// A timestamp at or after the last change of the replication record, not counting changes of
-    /// its checkpoint. Other nodes wait for this timestamp before they read the record again.
+    /// A timestamp at or after the last change of the stored replication state (`Record`). A
+    /// standby's progress in applying commits does not count as a change. Other nodes wait for this
+    /// timestamp before they read the state again.
     changed_at: Timestamp,
-    /// Two samples of this node's journal positions, taken about [`RECENT`] apart: the older one,
-    /// the newer one, and the time of the newer one.
+    /// Two samples of this node's journal positions, taken about [`RECENT`] apart, which tell how
+    /// far back the journals must be kept. The fields are the older sample, the newer one, and the
+    /// time of the newer one.
     recent: (Positions, Positions, Duration),
 }
 
@@ -237,16 +240,17 @@ impl Replication {
         cancel::forward(&self, process_id, key).await;
     }
 
-    /// Makes a copied data directory independent: replaces the replication record that it inherited
-    /// with that of a primary without standbys.
+    /// Makes a copied data directory independent of the original cluster: replaces the copied
+    /// replication state with that of a primary without standbys.
     pub async fn detach(&self) -> Result<()> {
         copies::detach(&self.store, self.cluster_id()).await?;
         self.refresh()
     }
 
     /// Returns a task that calls `react` on a blocking thread whenever this cluster stops being the
-    /// primary. If the node sees the cluster as the primary in two different epochs in a row, it
-    /// has missed a demotion in between, and calls `react` then too.
+    /// primary. The node can miss such a period if the cluster soon becomes the primary again. It
+    /// notices that from the changed epoch, which rises with each change of primary, and calls
+    /// `react` then too.
     pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
     where
         F: Fn() + Send + Sync + 'static,
@@ -259,7 +263,7 @@ impl Replication {
         self.gauges.set(&self.status());
     }
 
-    /// Whether the cluster is or was part of a global database with standbys.
+    /// Whether this cluster is or was a standby, or a primary with standbys.
     pub fn is_global(&self) -> bool {
         self.record.borrow().is_some()
     }
@@ -268,16 +272,18 @@ impl Replication {
         self.record().is_some_and(|record| record.state.role() == ClusterRole::Seeding)
     }
 
-    /// Waits until this cluster is not seeding, so that its rows are consistent. Returns the number
-    /// of the latest seeding, which the caller passes to [`Replication::until_reseeded`].
+    /// Waits until this cluster is not copying the primary's rows (seeding), so that its rows are
+    /// consistent. Returns the number of the latest seeding, which the caller passes to
+    /// [`Replication::until_reseeded`].
     pub async fn until_seeded(&self) -> u64 {
         let is_seeded = |record: &Record| record.state.role() != ClusterRole::Seeding;
         let record = self.until(|record| record.is_none_or(is_seeded)).await;
         record.map_or(0, |record| record.state.seeded().run)
     }
 
-    /// Resolves when the cluster has begun to seed again, which invalidates all rows that the node
-    /// has cached.
+    /// Resolves when this standby has begun a new full copy of the primary's rows, which
+    /// invalidates all rows that the node has cached. `run` is the number of the copy that the
+    /// caller knows.
     pub async fn until_reseeded(&self, run: u64) {
         self.until(|record| record.is_some_and(|record| record.state.seeded().run != run)).await;
     }
@@ -288,7 +294,8 @@ impl Replication {
         self.is_read_only.load(Ordering::Relaxed)
     }
 
-    /// Whether commits must wait for a standby to come within the RPO limit.
+    /// Whether commits are paused because all standbys lag by more than the configured limit (the
+    /// recovery point objective, RPO).
     pub fn is_paused(&self) -> bool {
         self.is_paused.load(Ordering::Relaxed)
     }
@@ -317,8 +324,8 @@ impl Replication {
         self.has_inherited_record.load(Ordering::Relaxed)
     }
 
-    /// The record as this node should use it. In a copied data directory, the other clusters are
-    /// removed from it; see [`copies`].
+    /// Returns the stored replication state as this node should use it. If the data directory was
+    /// copied from another cluster, the other clusters are removed from the state; see [`copies`].
     fn own_view(&self, stored: Record) -> Record {
         let cluster = self.cluster_id();
         let is_inherited = stored.state.cluster() != cluster;
@@ -327,8 +334,8 @@ impl Replication {
     }
 
     fn uptime(&self) -> Duration {
-        // Add a year to the uptime. Callers subtract the age of another cluster's summary from it,
-        // which would underflow if the summary is older than this process.
+        // Add a year to the uptime. Callers subtract the age of another cluster's status from the
+        // result, which would otherwise underflow if that status is older than this process.
         self.started.elapsed() + Duration::from_secs(86_400 * 365)
     }
 
@@ -352,8 +359,9 @@ impl Replication {
         }
     }
 
-    /// Reads the replication record from local storage. Then updates the cached role, how much of
-    /// the journals is retained, and whether commits are paused for the RPO limit.
+    /// Reads the replication state from local storage. Then updates what is derived from it: the
+    /// cluster's cached role, how much of the journals is retained, and whether commits are paused
+    /// because the standbys lag too far.
     fn refresh(&self) -> Result<()> {
         let mut memory = self.memory.lock();
         if self.config.identity.role == membership::Role::Witness {
@@ -377,8 +385,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Replaces the cached replication record. Returns whether anything other than its checkpoint
-    /// has changed.
+    /// Replaces the cached replication state. Returns whether anything has changed other than the
+    /// standby's position in the commit stream.
     fn publish(&self, record: Record) -> bool {
         let before = self.record();
         if before.as_deref() == Some(&record) {
@@ -419,7 +427,8 @@ impl Replication {
         needed
     }
 
-    /// Commits a transition of an existing record; returns the record as it is afterwards.
+    /// Commits a change of the existing replication state, and returns the state as it is
+    /// afterwards.
     async fn update(
         &self,
         changes: &Changes,

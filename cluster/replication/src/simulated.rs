@@ -1,5 +1,5 @@
-//! Hooks for the model and the cluster simulator. Both run on one thread, so the hooks are
-//! thread-local; a real node never sets them.
+//! Test hooks for this crate's model checker and for the cluster simulator. Both run on one thread,
+//! so the hooks are thread-local; a real node never sets them.
 
 use std::cell::Cell;
 
@@ -12,26 +12,28 @@ use protocol::journal::Position;
 /// violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// In a switchover, a standby becomes the primary without waiting for the marker.
+    /// In a switchover, a standby becomes the primary without waiting for the commit by which the
+    /// old primary stopped writes.
     NoMarker,
-    /// A primary that has stopped writes for a switchover ignores the timeline in another cluster's
-    /// announcement.
+    /// A primary that has stopped writes for a switchover ignores it when another cluster announces
+    /// that there is a new primary.
     NoEpochCheck,
-    /// A standby becomes the primary when it applies the marker of an earlier switchover attempt.
+    /// A standby becomes the primary when it applies the commit that stopped writes for an earlier
+    /// switchover attempt, rather than for the current one.
     AnyMarker,
-    /// A standby treats its checkpoint as equal to a timeline's fork whenever neither of the two
-    /// has a write above the other's watermark.
+    /// A standby assumes that it has the rows that a new primary started from whenever neither of
+    /// the two has a write above the other's watermark.
     CrossByTime,
-    /// A standby treats its checkpoint as equal to a timeline's fork whenever their last writes
-    /// have the same timestamp, without comparing their digests.
+    /// A standby assumes that it has the rows that a new primary started from whenever the last
+    /// writes of the two have the same timestamp. The correct code also compares their digests.
     CrossByLastWrite,
-    /// A primary that has stopped writes for a switchover accepts any fork that carries its marker,
-    /// without checking the fork against its own journals.
+    /// In a switchover, the old primary accepts any takeover position that names the same
+    /// switchover attempt, without checking that its own journals contain that position.
     UncheckedFork,
-    /// A standby's stream continues from any position that the primary's journals have reached,
-    /// without a check that the position is on the primary's history.
+    /// A standby may continue streaming from any position that the primary's journals have reached,
+    /// without a check that it has not diverged from the primary.
     OnlyPositions,
-    /// A standby does not store that it was removed.
+    /// A standby does not store the fact that an operator has removed it.
     ForgetRemoval,
 }
 
@@ -55,8 +57,8 @@ pub(crate) fn is_mutated(mutation: Mutation) -> bool {
     MUTATION.get() == Some(mutation)
 }
 
-/// Checks a standby's stream position in the deliberately faulty way of
-/// [`Mutation::OnlyPositions`]: by journal positions alone.
+/// A deliberately faulty check of whether a standby has diverged, for [`Mutation::OnlyPositions`].
+/// It tests only that the journals have entries at the standby's positions.
 pub(crate) fn compare_positions(
     position: &StreamPosition,
     journals: &dyn JournalReader,

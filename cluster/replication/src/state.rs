@@ -26,8 +26,8 @@ use uuid::Uuid;
 use crate::simulated::{Mutation, is_mutated};
 use crate::timeline::{Attempt, Checkpoint, Timeline, TimelineId};
 
-/// The maximum number of timelines that a cluster remembers. A standby that has missed more than
-/// this must copy all rows again.
+/// The maximum number of timelines that a cluster remembers. Each switchover or failover starts a
+/// new timeline. A standby that has missed more than this many must copy all rows again.
 const MAX_TIMELINES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -39,12 +39,13 @@ enum Role {
     Fenced { own: Box<Timeline>, is_exported: bool },
 }
 
-/// A cluster's committed state, as sent to the other clusters.
+/// A cluster's committed replication state, as it is sent to the other clusters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Announcement {
     pub cluster: Uuid,
     pub timeline: TimelineId,
-    /// The sender's list of timelines. Omitted if the receiver is known to have reached `timeline`.
+    /// The sender's list of timelines, one for each primary so far. It is omitted if the receiver
+    /// is known to have reached `timeline`, the latest one.
     pub history: Option<Vec<Timeline>>,
     pub role: ClusterRole,
     pub attempts: u64,
@@ -52,39 +53,42 @@ pub struct Announcement {
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// The next action of a cluster towards following the primary.
+/// What a cluster must do next in order to replicate from the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// There is nothing to do, because this cluster is the primary.
     Lead,
-    /// Export the commits after `since` that this former primary made on its own timeline and lost
+    /// Export the commits after `since`, which this cluster made while it was the primary and lost
     /// in a failover.
     Export {
         epoch: u64,
         since: StreamPosition,
     },
     Seed,
-    /// Stream commits, starting at `from`. If the timeline of `from` has ended, the stream stops at
-    /// `until`, the timestamp at which the next timeline forked from it.
+    /// Stream the primary's commits, starting at `from`. If `from` is in the history of a former
+    /// primary, the stream stops at `until`, the timestamp at which the next primary took over.
     Stream {
         from: Checkpoint,
         until: Option<Timestamp>,
     },
 }
 
-/// The result of looking for the fork of a switchover in the old primary's own journals.
+/// Whether an old primary's own journals contain the position at which the standby took over in a
+/// switchover (the fork).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForkCheck {
     OnHistory,
-    /// The fork is not on the old primary's history. Its data directory was rolled back, so its
-    /// rows may differ from the rows at the fork.
+    /// The old primary's history does not contain the position at which the standby took over. Its
+    /// data directory was rolled back, so its rows may differ from those that the new primary
+    /// started from.
     Diverged,
-    /// The journals no longer reach back to the fork, but the old primary's marker is the fork's.
-    /// The old primary therefore has no commit that the new primary lacks.
+    /// The old primary's journals are trimmed beyond that position. But the new primary took over
+    /// at the very commit by which the old primary stopped writes, so the old primary has no commit
+    /// that the new one lacks.
     Trimmed,
 }
 
-/// The last export of lost transactions.
+/// Describes the last export of the transactions that this cluster lost in a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Export {
     pub node: u32,
@@ -96,7 +100,8 @@ pub struct Export {
 /// the outcomes of transactions that committed before that copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seeded {
-    /// Identifies the latest seeding. The number is incremented each time that seeding begins.
+    /// Identifies the latest full copy of the primary's rows (seeding). The number is incremented
+    /// each time that such a copy begins.
     pub run: u64,
     pub source_time: Timestamp,
     pub local_time: Timestamp,
@@ -105,8 +110,9 @@ pub struct Seeded {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
     cluster: Uuid,
-    /// The timelines of the global database, oldest first; each one forked from the one before.
-    /// Empty until a new standby has reached the primary.
+    /// The timelines, oldest first. Each is the history of one primary, and branched off the one
+    /// before it in a switchover or failover. The list is empty until a new standby has reached the
+    /// primary.
     history: Vec<Timeline>,
     role: Role,
     attempts: u64,
@@ -118,17 +124,18 @@ pub struct State {
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
     export: Option<Export>,
-    /// The watermark of this standby's checkpoint, if the primary has reported that the checkpoint
-    /// is not on the primary's history.
+    /// Set if the primary has reported that this standby has diverged from it. The value is the
+    /// watermark of the standby's position in the commit stream at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged_at: Option<Timestamp>,
-    /// The standby's checkpoint. It is not serialized here but stored in a row of its own, because
-    /// it changes with every applied batch.
+    /// How far this standby has applied the primary's commit stream. It is not serialized here but
+    /// stored in a row of its own, because it changes with every applied batch.
     #[serde(skip)]
     checkpoint: Option<Checkpoint>,
 }
 
-/// The timeline that follows `parent`, and its fork.
+/// Finds the timeline (one primary's history) that directly follows `parent`. Returns it together
+/// with the position in `parent` at which it branched off.
 fn successor(history: &[Timeline], parent: TimelineId) -> Option<(&Timeline, &Checkpoint)> {
     history.iter().find_map(|next| {
         next.fork.as_ref().filter(|fork| fork.timeline == parent).map(|fork| (next, fork))
@@ -158,14 +165,15 @@ impl State {
         State { history, role: Role::Primary, ..State::new_standby(cluster) }
     }
 
-    /// The state of a copied data directory that is made independent of the original cluster. It is
-    /// the first primary of a new global database, and starts with the copied rows.
+    /// The replication state of a copied data directory that is made independent of the original
+    /// cluster. The copy becomes a primary without standbys, and starts with the copied rows.
     pub fn detached(&self, cluster: Uuid, start: StreamPosition) -> State {
         State { seeded: self.seeded, ..State::first_primary(cluster, start) }
     }
 
-    /// The state of a copied data directory that runs under the new cluster id `cluster`. It keeps
-    /// the original's role, but belongs to a global database with no other clusters.
+    /// The replication state of a copied data directory that runs under the new cluster id
+    /// `cluster`. The copy is a primary or a standby as the original was, but knows no other
+    /// clusters.
     pub fn of_copy(&self, cluster: Uuid) -> State {
         if self.is_writable() {
             return self.detached(cluster, StreamPosition::default());
@@ -177,8 +185,8 @@ impl State {
         State { checkpoint, ..self }
     }
 
-    /// Records that the checkpoint is not on the primary's history. The cluster counts as diverged
-    /// until its checkpoint changes.
+    /// Records that this standby has diverged: its position is not part of the primary's history.
+    /// It counts as diverged until that position changes.
     pub fn diverged(&self) -> State {
         let diverged_at = self.checkpoint.as_ref().map(|at| at.position.watermark);
         State { diverged_at, ..self.clone() }
@@ -189,10 +197,10 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster, as a primary, began the timeline of the checkpoint `at`, and its data
-    /// directory was later rolled back to before that timeline's start. A check of the journals
-    /// alone misses such a rollback if no commit before the start was lost, or if the checkpoint
-    /// has no journal heads.
+    /// Whether this cluster has forgotten the period as primary (the timeline) that the position
+    /// `at` belongs to, because its data directory was rolled back to before it became the primary.
+    /// A check of the journals alone misses such a rollback if no earlier commit was lost, or if
+    /// `at` lacks the timestamps of the journals' last commits.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -253,8 +261,8 @@ impl State {
         self.export.as_ref()
     }
 
-    /// Builds the announcement for a peer. `known` is the latest timeline that the peer is known to
-    /// have reached.
+    /// Builds the message that announces this cluster's state to another cluster. `known` is the
+    /// latest timeline (one primary's history) that the other cluster is known to have reached.
     pub fn announce(&self, known: TimelineId) -> Announcement {
         Announcement {
             cluster: self.cluster,
@@ -267,8 +275,8 @@ impl State {
         }
     }
 
-    /// If `peer` announces a new timeline that completes this primary's switchover, returns that
-    /// timeline's fork.
+    /// If `peer` announces that the standby has taken over in this primary's switchover, returns
+    /// the position in this primary's history at which it took over.
     pub fn switchover_fork<'a>(&self, peer: &'a Announcement) -> Option<&'a Checkpoint> {
         let marker = self.marker()?;
         let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
@@ -276,12 +284,13 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns the state after another cluster's announcement. Like all transitions, it returns
-    /// `None` if nothing changes.
+    /// Returns this cluster's new state after another cluster has announced its own, or `None` if
+    /// nothing changes.
     ///
-    /// `check` is the result of looking for the switchover's [fork](State::switchover_fork) in this
-    /// cluster's journals. A switchover cannot complete without that check, because a primary whose
-    /// data directory was rolled back can commit a second marker for the same switchover attempt.
+    /// `check` says whether this cluster's journals contain the [position](State::switchover_fork)
+    /// at which the standby took over in a switchover. A switchover cannot complete without that
+    /// check, because a primary whose data directory was rolled back can stop its writes a second
+    /// time, at another position, for the same switchover attempt.
     pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
@@ -327,8 +336,9 @@ impl State {
         if let (Role::Primary | Role::Switching(_), Some(own)) = (&self.role, own) {
             (self.role, self.checkpoint) = match switchover {
                 Some((fork, ForkCheck::OnHistory)) => (Role::Standby, Some(fork.clone())),
-                // The fork is no longer in this cluster's journals, so drop the checkpoint. A
-                // standby without a checkpoint seeds again.
+                // This cluster's journals no longer reach back to the position at which the new
+                // primary took over, so store no position. A standby without a position copies the
+                // primary's rows again.
                 Some((_, ForkCheck::Trimmed)) => (Role::Standby, None),
                 Some((_, ForkCheck::Diverged)) | None => {
                     (Role::Fenced { own: Box::new(own), is_exported: false }, None)
@@ -342,10 +352,12 @@ impl State {
         successor(&self.history, parent)
     }
 
-    /// Moves the checkpoint to the start of the next timeline if it has the same rows as that
-    /// timeline's fork, and repeats this for later timelines. A watermark past the fork's last
-    /// write would not prove that the rows are the same: the standby may have followed a primary
-    /// that lost that write in a rollback.
+    /// Moves this standby's position (its checkpoint) from one primary's history to the start of
+    /// the next primary's, if the standby has exactly the rows that the next primary started from.
+    /// Repeats this for later primaries.
+    ///
+    /// It would not be enough that the standby's watermark is past the last write before the change
+    /// of primary: the standby may have followed a primary that lost that write in a rollback.
     fn cross_forks(mut self) -> State {
         let has_same_rows = |own: &Checkpoint, fork: &Checkpoint| {
             if is_mutated(Mutation::CrossByTime) {
@@ -385,8 +397,9 @@ impl State {
         }
     }
 
-    /// Moves a standby's checkpoint from `from` to `to`. The caller must apply the commits between
-    /// them in the same transaction.
+    /// Returns the state of a standby whose applied position (its checkpoint) has moved from `from`
+    /// to `to`; `None` if it is not at `from`. The caller must store that state and apply the
+    /// commits between the two positions in one transaction.
     pub fn apply(&self, from: &Checkpoint, to: &Checkpoint) -> Option<State> {
         (self.role == Role::Standby && self.checkpoint.as_ref() == Some(from))
             .then(|| self.clone().with_checkpoint(Some(to.clone())).cross_forks())
@@ -406,8 +419,9 @@ impl State {
             .map(|_| State { request_deadline: None, ..self.clone() })
     }
 
-    /// Completes a switchover once its marker is applied. `start` is the position of this cluster's
-    /// own journals.
+    /// Makes this standby the primary, once it has applied the commit by which the old primary
+    /// stopped writes for the switchover. `start` is the current position of this cluster's own
+    /// journals.
     pub fn take_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = self.checkpoint.as_ref().filter(|own| own.timeline == self.timeline())?;
         let has_marker = fork.marker
@@ -443,8 +457,9 @@ impl State {
         }
     }
 
-    /// Records that a fenced former primary has exported its lost commits, those after `since`. If
-    /// none of them wrote replicated rows, the cluster need not seed again.
+    /// Records that a former primary has exported the commits that it lost in a failover, those
+    /// after `since`. If none of them wrote replicated rows, the cluster becomes a standby without
+    /// copying the new primary's rows.
     pub fn exported(
         &self,
         since: &StreamPosition,
@@ -464,9 +479,9 @@ impl State {
         })
     }
 
-    /// Gives up the commits that this cluster has and the primary lacks, so that the cluster seeds
-    /// again. A standby drops its checkpoint, and a fenced former primary skips the export of its
-    /// lost commits.
+    /// Gives up the commits that this cluster has and the primary lacks, so that the cluster copies
+    /// the primary's rows again. A standby forgets its position in the primary's commit stream. A
+    /// former primary skips the export of the commits that it lost in the failover.
     pub fn discard(&self) -> Option<State> {
         let role = match &self.role {
             Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },
@@ -476,8 +491,8 @@ impl State {
         Some(State { role, request_deadline: None, checkpoint: None, ..self.clone() })
     }
 
-    /// Begins seeding under a new number, which invalidates any earlier seeding that is still in
-    /// progress.
+    /// Begins a full copy of the primary's rows (seeding) under a new number. That invalidates any
+    /// earlier copy that is still in progress.
     pub fn begin_seeding(&self) -> Option<State> {
         matches!(self.next_step(), Step::Seed | Step::Stream { .. }).then(|| State {
             role: Role::Seeding,

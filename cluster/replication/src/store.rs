@@ -51,8 +51,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns this record with a new state. If the new state makes this cluster the primary of a
-    /// new timeline, the directory of member clusters gets a revision on that timeline.
+    /// Returns this record with a new state. If the new state makes this cluster the new primary,
+    /// the list of member clusters also gets a new revision that belongs to this primary.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -66,13 +66,13 @@ impl Record {
         Record { state: self.state.clone(), directory }
     }
 
-    /// Whether this cluster knows that it was removed from its global database.
+    /// Whether this cluster knows that an operator has removed it as a standby.
     pub fn is_removed(&self) -> bool {
         self.directory.is_removed(self.state.cluster())
     }
 
-    /// The ids of the other clusters in the global database. The primary is included even if this
-    /// cluster's directory of members does not list it yet.
+    /// The ids of all other clusters, the primary and its standbys. The primary is included even if
+    /// this cluster's list of members does not have it yet.
     pub fn others(&self) -> impl Iterator<Item = Uuid> {
         let (members, primary) = (self.directory.members(), self.state.timeline().primary);
         let unlisted = Some(primary).filter(|id| !id.is_nil() && !members.contains_key(id));
@@ -181,7 +181,8 @@ impl Store {
         Ok(self.source.position())
     }
 
-    /// The commit timestamp of the last state transition that local storage has applied.
+    /// The commit timestamp of the last change of the replication state that local storage has
+    /// applied.
     pub fn state_written_at(&self) -> Result<Option<Timestamp>> {
         Ok(self.source.storage.written_at(&key(STATE))?)
     }
@@ -192,8 +193,8 @@ impl Store {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
 
-    /// Adds the journal heads to a position on this cluster's history, if it [lacks
-    /// them](Store::lacks_heads).
+    /// Adds the timestamp of each journal's last commit to `position`, if it [lacks
+    /// them](Store::lacks_heads). `position` must be a position in this cluster's own journals.
     pub async fn with_heads(&self, position: StreamPosition) -> Result<StreamPosition> {
         if !self.lacks_heads(&position) {
             return Ok(position);
@@ -203,9 +204,10 @@ impl Store {
             .await
     }
 
-    /// Commits a new record together with `changes`. `decide` computes the new record from the
-    /// current one and the current stream position. After a conflict or an unknown outcome,
-    /// `decide` is called again, and may then be passed the record that it returned before.
+    /// Commits new replication state (a `Record`) together with `changes`. `decide` computes the
+    /// new record from the current one and the current position of this cluster's commit stream.
+    /// After a conflict or an unknown outcome, `decide` is called again, and may then be passed the
+    /// record that it returned before.
     pub async fn update(
         &self,
         changes: &Changes,
@@ -214,7 +216,8 @@ impl Store {
         self.update_with(|_| Ok(changes), decide).await
     }
 
-    /// As [`Store::update`], with changes that depend on the rows at the transaction's snapshot.
+    /// Commits new replication state like [`Store::update`], but computes the accompanying changes
+    /// from the rows at the transaction's snapshot.
     pub async fn update_with<C: Borrow<Changes>>(
         &self,
         changes_at: impl Fn(Timestamp) -> Result<C>,
@@ -226,8 +229,9 @@ impl Store {
             let before = read(&*self.source.storage, position.watermark)?;
             let tau = position.watermark;
             let mut after = decide(before.as_ref(), &position)?;
-            // Computing the journal heads requires reading the journals, so do it only if the
-            // position becomes the start of a new timeline.
+            // Finding each journal's last commit timestamp requires reading the journals. So add
+            // those timestamps to `position` only if it becomes the starting point of a new
+            // primary.
             let timeline = after.as_ref().and_then(|after| after.state.history().last());
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;

@@ -13,14 +13,15 @@ use protocol::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
-/// Identifies a timeline. Clusters follow the timeline with the greatest id. Two ids have the same
-/// epoch only after failovers on different sides of a network partition.
+/// Identifies a timeline: the history that one primary writes between two switchovers or failovers.
+/// Clusters follow the timeline with the greatest id. Two ids have the same epoch only after
+/// failovers on different sides of a network partition.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct TimelineId {
     pub epoch: u64,
-    /// The timeline began with a failover.
+    /// Whether this timeline's primary took over by a failover rather than by a switchover.
     pub is_forced: bool,
     pub primary: Uuid,
 }
@@ -28,7 +29,8 @@ pub struct TimelineId {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timeline {
     pub id: TimelineId,
-    /// The point of the parent timeline at which this one began; `None` for the first.
+    /// The position in the previous primary's history at which this timeline branched off; `None`
+    /// for the first timeline.
     pub fork: Option<Checkpoint>,
     pub start: StreamPosition,
 }
@@ -40,20 +42,26 @@ pub struct Attempt {
     pub number: u64,
 }
 
-/// Identifies a database state by a timeline and a position on it. A `Checkpoint` must be the last
-/// field of any postcard message that contains it, because its own last field may be absent.
+/// A standby's position in the replicated history: a timeline (one primary's history) and a
+/// position in it. It identifies a state of the database.
+///
+/// A `Checkpoint` must be the last field of any postcard message that contains it, because its own
+/// last field may be absent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// The timestamp of the last replicated write, switchover marker or snapshot; zero at the start
-    /// of a timeline. No replicated row was written between this timestamp and `position`.
+    /// The timestamp of the last event that matters to a standby: a write of replicated rows, the
+    /// commit that stopped writes for a switchover, or the snapshot from which the standby copied
+    /// its rows. It is zero when a new primary has just taken over. No replicated row was written
+    /// between this timestamp and `position`.
     pub last_write: Timestamp,
     /// The switchover attempt for which the primary stopped writes at this position, if there is
     /// one.
     pub marker: Option<Attempt>,
-    /// A hash of each journal's last commit timestamp (the heads), taken at `last_write` or at the
-    /// timeline's start. `None` before cluster version 3.
+    /// A hash of the last commit timestamp of every journal, which distinguishes histories that
+    /// have the same `last_write`. It is taken at `last_write`, or at the start of the timeline if
+    /// there has been no write. `None` before cluster version 3.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -84,17 +92,19 @@ impl Checkpoint {
         Checkpoint { timeline, position, last_write, marker: None, write_digest }
     }
 
-    /// Records that the last commit at this checkpoint's position is a replicated write or a
-    /// switchover's marker.
+    /// Records that the last commit at this position either wrote replicated rows or stopped writes
+    /// for a switchover.
     pub fn record_write(&mut self) {
         self.last_write = self.position.watermark;
         self.write_digest = self.position.heads.digest();
     }
 
-    /// Whether this checkpoint and `other`, which must be on the same timeline, are known to have
-    /// the same rows. Equal last writes are not enough, so the digests are compared too: a primary
-    /// that was rolled back may have lost an earlier write in another journal, or begun the
-    /// timeline again.
+    /// Whether standbys at this position and at `other` are known to have the same rows. Both
+    /// positions must be in the same timeline (one primary's history).
+    ///
+    /// Equal timestamps of the last write are not enough, so the digests of the journals are
+    /// compared too. A primary that was rolled back may have lost an earlier write in another
+    /// journal, or begun the timeline again.
     pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
         let digests = self.write_digest.zip(other.write_digest);
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)
@@ -106,8 +116,8 @@ impl Checkpoint {
         self.last_write == tau || self.position.last_commit.is_some_and(|(_, last)| last == tau)
     }
 
-    /// Whether this checkpoint includes a write that `other` may lack. Both must be of the same
-    /// timeline.
+    /// Whether a standby at this position has applied a write that a standby at `other` may lack.
+    /// Both positions must be in the history of the same primary (the same timeline).
     pub fn is_ahead_of(&self, other: &Checkpoint) -> bool {
         self.last_write > other.position.watermark
     }

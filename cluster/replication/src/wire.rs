@@ -36,15 +36,15 @@ pub struct Header {
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
-    /// Asks which global database the cluster belongs to. It is answered with a [`Description`] and
-    /// changes nothing.
+    /// Asks which global database (a primary and its standbys) the cluster belongs to. It is
+    /// answered with a [`Description`] and changes nothing.
     Describe,
-    /// Sends this cluster's summary to another cluster, which answers with an [`Exchanged`].
+    /// Sends this cluster's status summary to another cluster, which answers with an [`Exchanged`].
     Exchange { header: Header, summary: Box<Summary>, revision: Revision, wants_others: bool },
     /// Forwards a client's CancelRequest. The reply is empty.
     Cancel { header: Header, process_id: i32, key: Vec<u8> },
-    /// Tells the receiving cluster that the sender has removed it from the global database. The
-    /// reply is empty. Requires cluster version 3.
+    /// Tells the receiving cluster that the sender has removed it as a standby. The reply is empty.
+    /// Requires cluster version 3.
     Removal { header: Header },
 }
 
@@ -55,19 +55,21 @@ pub struct Exchanged {
     pub directory: Option<Directory>,
 }
 
-/// The facts about a global database that a new standby needs before it creates its data directory.
+/// What a new standby needs to know about the primary and its other standbys before it creates its
+/// data directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub global_id: Uuid,
     pub version: ClusterVersion,
-    /// The home regions. Their order matters, because table ids contain an index into this list.
+    /// The regions to which tables can be assigned. Their order matters, because table ids contain
+    /// an index into this list.
     pub home_regions: Vec<String>,
     pub clusters: Vec<Uuid>,
 }
 
 impl Description {
-    /// Fails if the global database has no room for another standby, or its cluster version is
-    /// incompatible with this binary.
+    /// Fails if the primary already has the maximum number of standbys, or if its cluster version
+    /// is incompatible with this binary.
     pub fn check_admits(&self) -> Result<()> {
         check_versions(self.version, ClusterVersion::LATEST)?;
         if self.clusters.len() > MAX_STANDBYS { Err(too_many_standbys()) } else { Ok(()) }
@@ -89,14 +91,14 @@ pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Resu
     Ok(())
 }
 
-/// The body that opens a stream.
+/// The request with which a standby opens a stream from the primary.
 #[derive(Serialize, Deserialize)]
 pub enum Subscription {
     /// Asks for the commits after `from`. The primary answers with a stream of
     /// [`Message::Batch`]es.
     Commits { header: Header, from: Checkpoint, until: Option<Timestamp> },
-    /// Starts seeding. The primary answers with [`Message::Snapshot`], and then replies to each
-    /// [`Message::Digest`] that the standby sends.
+    /// Starts a full copy of the primary's rows to the standby. The primary answers with
+    /// [`Message::Snapshot`], and then replies to each [`Message::Digest`] that the standby sends.
     Rows { header: Header },
 }
 
@@ -119,9 +121,11 @@ pub enum Message {
         size_bytes: usize,
         hash: u128,
     },
-    /// The primary's rows in the range match the digest that the standby sent.
+    /// The primary's rows in a key range match the hash that the standby sent for that range, so
+    /// they need not be copied.
     Same,
-    /// All rows of the primary in a part of the digest's range.
+    /// All of the primary's rows in `range`. The range is part of a key range for which the standby
+    /// has sent a hash of its own rows.
     Rows {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,
@@ -158,7 +162,8 @@ pub async fn send(sender: &mut StreamSender, message: &Message) -> Result<()> {
     Ok(())
 }
 
-/// Reassembles messages. [`Message::Failed`] is returned as its error.
+/// Reassembles the messages of a stream from their pieces. A [`Message::Failed`] is returned as the
+/// error that it carries.
 pub struct Inbox {
     receiver: StreamReceiver,
     partial: Vec<u8>,
@@ -201,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn standby_needs_primary_at_cluster_version_2_or_later_that_it_supports() {
+    fn standby_rejects_primary_below_cluster_version_2_or_newer_than_its_binary() {
         let refusal = |active, supported| {
             let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
             checked.err().map(|error| error.to_string())
@@ -212,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoint_digest_is_a_trailing_field_that_version_2_omits() {
+    fn standby_position_without_digest_keeps_its_cluster_version_2_wire_format() {
         let heads = [(protocol::JournalId(0), Timestamp(9))].into_iter().collect();
         let old = Checkpoint::of_snapshot(Default::default(), Default::default());
         let position = archive::stream::StreamPosition { heads, ..Default::default() };

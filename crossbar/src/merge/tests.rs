@@ -41,7 +41,8 @@ fn watermark_waits_for_the_slowest_journal() {
     merge.close(closed(1, 115, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![110], Timestamp(115)));
-    // The entry is only partly released, so its position does not advance.
+    // The first entry also holds a commit above the watermark, so the journal's delivered position
+    // does not advance yet.
     assert_eq!(delivery.positions[0], (JournalId(0), Position(0)));
     merge.close(closed(1, 130, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
@@ -50,7 +51,7 @@ fn watermark_waits_for_the_slowest_journal() {
 }
 
 #[test]
-fn closed_timestamp_applies_once_its_position_is_delivered() {
+fn closed_timestamp_advances_watermark_only_after_preceding_journal_entries_arrive() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     merge.close(closed(0, 200, 2)).expect("valid");
     assert!(merge.release().is_none());
@@ -65,7 +66,7 @@ fn closed_timestamp_applies_once_its_position_is_delivered() {
 }
 
 #[test]
-fn pushed_closed_timestamp_waits_for_commits_in_flight() {
+fn unrequested_closed_timestamp_advances_watermark_only_after_in_flight_commits_arrive() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     let pushed = |up_to, after, in_flight_up_to| PushedClosedTimestamp {
         closed: closed(0, up_to, after),
@@ -79,8 +80,8 @@ fn pushed_closed_timestamp_waits_for_commits_in_flight() {
     merge.deliver(JournalId(0), Position(1), entry(&[150, 160])).expect("valid");
     let delivery = merge.release().expect("moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![150, 160], Timestamp(200)));
-    // The transaction at 210 was lost with its leader. The successor commits above all closed
-    // timestamps.
+    // The commit that was in flight at timestamp 210 never arrives, because its leader failed. The
+    // next leader commits at 300, above every timestamp that was closed.
     merge.deliver(JournalId(0), Position(2), entry(&[300])).expect("valid");
     assert_eq!(merge.release().expect("moves").watermark, Timestamp(300));
 }
@@ -102,8 +103,8 @@ fn merge_skips_already_applied_transactions_of_an_entry_after_restart() {
 fn merge_rejects_invalid_journal_input() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     merge.close(closed(0, 200, 0)).expect("valid");
-    // A commit at or below the initial watermark (100) would be skipped as a replay. One between
-    // that watermark and the closed timestamp (200) is an error.
+    // A commit at or below the initial watermark (100) would be skipped as already applied. A
+    // commit between that watermark and the closed timestamp (200) is an error.
     assert!(matches!(
         merge.deliver(JournalId(0), Position(1), entry(&[150])),
         Err(MergeError::CommitBelowComplete { .. })

@@ -13,7 +13,7 @@ async fn session(server: &Server) -> RawClient {
 }
 
 #[tokio::test]
-async fn detached_session_resumes_on_next_processor() {
+async fn session_released_by_one_query_processor_resumes_on_the_next() {
     let server = insecure();
     let mut raw = session(&server).await;
     for turn in 0..20 {

@@ -88,7 +88,8 @@ async fn declared_packet_length_allocates_no_memory() {
     let mut held = Vec::new();
     for number in 0..1_000u32 {
         let mut raw = RawClient::plain(&server).await;
-        // Half declare 2 GiB and the others the largest valid length. None sends a body.
+        // Half of the clients declare a packet length of 2 GiB, and the others the largest valid
+        // length. None sends a body.
         let length = if number % 2 == 0 { 0x7fff_ffffu32 } else { 10_000 };
         raw.send(&length.to_be_bytes()).await;
         held.push(raw);

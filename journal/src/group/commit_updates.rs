@@ -29,7 +29,8 @@ const DELAY_MAX: Duration = Duration::from_millis(20);
 
 type Append = AppendEntriesRequest<JournalTypes>;
 
-/// The appends to one follower, without the commit updates that later appends replace.
+/// The stream of AppendEntries requests to one follower. A request that only updates the commit
+/// index is left out if a later request makes it redundant.
 pub(crate) struct CoalescedAppends<S> {
     input: Fuse<S>,
     follower: u64,
@@ -59,7 +60,7 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         }
         if !append.entries.is_empty() {
             let mut timer = Box::pin(tokio::time::sleep(DELAY_MAX));
-            // The first poll registers the timer with the runtime.
+            // Poll the timer once, which registers it with the runtime.
             timer.as_mut().now_or_never();
             let previous = self.quiet_timer.replace(timer);
             self.is_busy = previous.is_some_and(|timer| timer.now_or_never().is_none());
@@ -67,8 +68,9 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         Some(append)
     }
 
-    /// Holds back `append` if it only carries a new commit index. Returns the next append that has
-    /// entries, or the latest commit index update once that can wait no longer.
+    /// Delays `append` if it only carries a new commit index. Returns the next append that has
+    /// entries, or the latest commit index update once the follower has readers or the maximum
+    /// delay has passed.
     async fn delay(&mut self, mut append: Append) -> Append {
         let Some(reading_nodes) = &mut self.reading_nodes else { return append };
         let has_readers = reading_nodes.wait_for(|nodes| nodes.contains(&self.follower));
@@ -118,7 +120,8 @@ mod tests {
 
     type Output = CoalescedAppends<UnboundedReceiver<Append>>;
 
-    /// The number of entries, the commit index and the delay of the next append.
+    /// Waits for the next append. Returns its number of entries, its commit index, and how long the
+    /// wait took.
     async fn next(output: &mut Output) -> (usize, u64, Duration) {
         let begun = Instant::now();
         let append = output.next().await.expect("an append");

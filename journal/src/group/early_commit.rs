@@ -67,8 +67,8 @@ impl SyncState {
         (!is_reported).then_some(common_prefix)
     }
 
-    /// The last entry that both this node and the leader have synced. `None` unless the last synced
-    /// entry of each is from the leader's current term.
+    /// The last entry that both this node and the leader have synced to disk. Returns `None` unless
+    /// the last entry that each of them has synced is from the leader's current term.
     fn common_prefix(&self) -> Option<Synced> {
         let leader = self.leader?;
         let (theirs, own) = (entry_id(&leader.last), entry_id(&self.own?));
@@ -78,7 +78,8 @@ impl SyncState {
     }
 }
 
-/// The sync state of each journal on this node. Clones share it.
+/// For each journal, how far the leader and this node have synced their logs to disk. Clones share
+/// this state.
 #[derive(Clone, Default)]
 pub(crate) struct EarlyCommit {
     state: Arc<Mutex<HashMap<JournalId, SyncState>>>,
@@ -96,7 +97,8 @@ impl EarlyCommit {
         commit_locally(raft, next_commit).await;
     }
 
-    /// Records a [`Synced`] notice from `node`, unless that node is not the leader that it names.
+    /// Records the leader's notice ([`Synced`]) that it has synced its log up to some entry. The
+    /// notice is ignored if its sender `node` is not the leader that it names.
     pub async fn on_leader_sync(
         &self,
         journal: JournalId,
@@ -147,8 +149,8 @@ fn are_quorum(raft: &RaftGroup, leader: u64) -> bool {
         && voters.contains(&leader)
 }
 
-/// While this node leads and `enabled` is true, sends a [`Synced`] notice to the other voters after
-/// each WAL sync.
+/// While this node leads and `enabled` is true, tells the other voters after each WAL sync how far
+/// it has synced its log ([`Synced`]).
 pub(crate) async fn announce_syncs(
     raft: RaftGroup,
     journal: JournalId,
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn early_commit_covers_only_common_entries_of_leader_term() {
+    fn follower_commits_early_only_current_term_entries_that_it_and_the_leader_synced() {
         assert_eq!(early_commit_point(3, (3, 9), (3, 7)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (3, 7), (3, 9)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (2, 7), (2, 7)), None, "an entry of an earlier term");

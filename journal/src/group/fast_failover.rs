@@ -21,12 +21,15 @@ use super::network::Transport;
 use super::types::Vote;
 use crate::node::RaftGroup;
 
-/// When a voter campaigns, relative to the other voters.
+/// Decides when a voter starts an election, relative to the other voters, after the leader's
+/// process has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Candidacy {
-    /// The voter campaigns in its turn. Such voters take turns in the order of their node ids.
+    /// The voter starts an election when it is its turn. Such voters take turns in the order of
+    /// their node ids.
     InTurn,
-    /// The voter campaigns only after all voters that are `InTurn`.
+    /// After the leader's process exits, this voter starts an election only after all `InTurn`
+    /// voters have had their turn.
     Last,
 }
 
@@ -67,17 +70,18 @@ pub(crate) async fn watch(
         if !transport.is_down(leader) {
             continue;
         }
-        // End the leader's lease on this node, so that the node can grant votes. openraft does that
-        // only for a request to transfer the leadership to another node. If the leader is alive,
-        // its next message renews the lease. An error means that the group has stopped, which the
-        // next iteration detects.
+        // End the leader's lease on this node, so that the node can grant votes. openraft ends the
+        // lease only on a request to transfer the leadership to another node, so send it such a
+        // request. If the leader is alive, its next message renews the lease. An error means that
+        // the group has stopped, which the next iteration detects.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
         // Before campaigning, wait until the other voters have also noticed that the leader is
         // down, and then for this node's turn.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
         if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
             let _ = raft.trigger().elect(true).await;
-            // Campaigning again too soon would discard the votes in flight.
+            // Wait before campaigning again, because a new election would discard the votes that
+            // are still in flight.
             tokio::time::sleep(heartbeat * 2).await;
         }
     }

@@ -42,12 +42,14 @@ pub(super) struct Feed {
     journal: JournalId,
     log: GroupLog,
     sink: Arc<dyn JournalSink>,
-    /// Locked during calls to the sink, which keeps them in order.
+    /// This mutex is held during each call that delivers entries to the sink, so that the calls
+    /// stay in order.
     state: Mutex<State>,
 }
 
 impl Feed {
-    /// Creates the feed of a journal whose sink already has all entries up to `delivered`.
+    /// Creates the feed, which delivers one journal's committed entries to `sink`. `sink` already
+    /// has all entries up to position `delivered`.
     pub fn new(
         journal: JournalId,
         log: GroupLog,
@@ -57,7 +59,8 @@ impl Feed {
         Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, backlog: None }) })
     }
 
-    /// Delivers the next entries, or adds them to the backlog.
+    /// Delivers the next committed entries to the crossbar. Under back-pressure it only notes their
+    /// index range (the backlog), to read them from the WAL later.
     pub fn push(self: &Arc<Feed>, mut entries: Vec<Committed>) {
         let mut state = self.state.lock();
         entries.retain(|one| one.position > state.delivered);
@@ -75,7 +78,7 @@ impl Feed {
     }
 
     /// Skips the entries up to `position`, which a Raft snapshot has replaced. The snapshot
-    /// contains no rows, so the sink is notified of the gap.
+    /// contains no rows, so the receiver of the entries (`sink`) is told that it has missed them.
     pub fn skip_to(&self, position: Position) {
         let mut state = self.state.lock();
         if position > state.delivered {

@@ -24,15 +24,15 @@ pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 type RpcResult = Result<GroupResponse, TransportError>;
 
-/// The heartbeats to one follower during one term.
+/// Tracks the heartbeats that a leader sends to one follower during one term.
 #[derive(Default)]
 pub(crate) struct Heartbeats {
     late_ack: Arc<Notify>,
 }
 
 impl Heartbeats {
-    /// Returns the response to `sent` or a late acknowledgement of an earlier heartbeat, whichever
-    /// is available first.
+    /// Returns the response to the heartbeat `sent`, or a late acknowledgement of an earlier
+    /// heartbeat, whichever is available first.
     pub async fn response(&self, sent: BoxFuture<RpcResult>) -> RpcResult {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let late_ack = self.late_ack.clone();

@@ -102,7 +102,8 @@ pub trait Transport: Send + Sync {
         false
     }
 
-    /// Sends a [`Synced`] notice to another voter. The notice may be lost.
+    /// Tells another voter how far the leader has synced its own log ([`Synced`]). The notice may
+    /// be lost.
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let _ = (target, journal, synced);
     }
@@ -189,7 +190,8 @@ impl Receiver {
     }
 }
 
-/// Attaches the reservation for the whole request to its first proposal.
+/// Stores the WAL space that was reserved for all entries of `request` in the first entry that
+/// carries a journal entry.
 fn attach_reservation(
     request: &mut AppendEntriesRequest<JournalTypes>,
     reservation: Arc<Reservation>,

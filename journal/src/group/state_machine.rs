@@ -35,16 +35,17 @@ use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
 use crate::reader::PositionIndex;
 
-/// The maximum number of trim points. When there are more, every second one is dropped and the
-/// distance between new ones doubles.
+/// The maximum number of trim points, the saved states up to which the log can be trimmed. When
+/// there are more, every second one is dropped and the distance between new ones doubles.
 const TRIM_POINTS_MAX: usize = 4096;
-/// The maximum number of entries that are passed to the sink in one call.
+/// The maximum number of committed entries that are delivered to the crossbar in one call.
 const DELIVERY_MAX: usize = 1024;
-/// A batch of entries for the sink ends as soon as its total size reaches this many bytes.
+/// A batch of committed entries for the crossbar ends as soon as its total size reaches this many
+/// bytes.
 const DELIVERY_BYTES_MAX: usize = 1 << 20;
 const SNAPSHOT_VERSION: u8 = 1;
 
-/// The replicated state of a journal, which is also the content of its Raft snapshots.
+/// The state of a journal's Raft state machine, which is also the content of its Raft snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MachineState {
     pub applied: Option<LogId>,
@@ -81,8 +82,7 @@ pub(crate) struct StateMachineShared {
     trim_points: Mutex<TrimPoints>,
     /// The last entry covered by the durable snapshot. Locked while a snapshot is written.
     saved: tokio::sync::Mutex<Option<LogId>>,
-    /// The journal's state at the start of the current term, that is, of the latest term whose
-    /// first entry has been applied.
+    /// The journal's state at the start of the latest Raft term whose first entry has been applied.
     pub leadership: watch::Sender<Option<Leadership>>,
 }
 
@@ -90,23 +90,27 @@ pub(crate) struct StateMachineShared {
 struct TrimPoints {
     /// The states from which a snapshot may be built, in ascending order.
     states: VecDeque<MachineState>,
-    /// The number of positions between two trim points.
+    /// The number of journal entries between two consecutive points at which the log can be
+    /// trimmed.
     stride: u64,
-    /// The newest WAL segment that has a trim point.
+    /// The newest WAL segment in which a trim point (a saved state up to which the log can be
+    /// trimmed) has been recorded.
     segment: Option<u64>,
-    /// The position up to which the journal may be trimmed: `requested`, capped by `limit`.
+    /// The position up to which the journal may be trimmed: what storage has persisted
+    /// (`requested`), but no further than readers allow (`limit`).
     trim: Position,
     /// The highest position that storage has reported as persisted.
     requested: Position,
-    /// A reader still needs the entries after this position.
+    /// A reader still needs the entries after this position, so the log must not be trimmed beyond
+    /// it.
     limit: Option<Position>,
     positions: PositionIndex,
 }
 
 impl StateMachineShared {
-    /// Makes a snapshot durable, unless a newer one already is. A snapshot builder runs
-    /// concurrently with the state machine, which may have installed the leader's snapshot and
-    /// purged the log up to it.
+    /// Makes a Raft snapshot durable, unless a newer one is durable already. That can happen
+    /// because snapshots are built concurrently with the state machine, which may meanwhile have
+    /// installed the leader's snapshot and purged the log up to it.
     async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
         let mut saved = self.saved.lock().await;
         if state.applied >= *saved {
@@ -116,8 +120,9 @@ impl StateMachineShared {
         Ok(())
     }
 
-    /// Allows the log to be trimmed up to `position`. Returns the Raft log index of the newest trim
-    /// point up to which trimming is now allowed, if there is one.
+    /// Allows the log to be trimmed up to `position`. The log can be trimmed only at certain saved
+    /// states (trim points). Returns the Raft log index of the newest one that is now allowed, if
+    /// there is one.
     pub fn trim(&self, position: Position) -> Option<u64> {
         let trim_points = &mut *self.trim_points.lock();
         trim_points.requested = trim_points.requested.max(position);
@@ -131,7 +136,7 @@ impl StateMachineShared {
     }
 
     /// Keeps the entries after `limit` from being trimmed, because a reader still needs them.
-    /// Returns true if the limit has changed and the old one was holding back a requested trim.
+    /// Returns true if the limit has changed and the old limit was preventing a requested trim.
     pub fn limit_trimming(&self, limit: Option<Position>) -> bool {
         let trim_points = &mut *self.trim_points.lock();
         std::mem::replace(&mut trim_points.limit, limit) != limit
@@ -149,14 +154,16 @@ impl StateMachineShared {
         self.trim_points.lock().positions.end()
     }
 
-    /// The position and last commit timestamp of the newest trim point at or before `position`.
+    /// Finds the newest point at or before `position` at which the log can be trimmed. Returns its
+    /// position and the timestamp of the last commit up to it.
     pub fn trim_point_before(&self, position: Position) -> Option<(Position, Timestamp)> {
         let trim_points = self.trim_points.lock();
         let point = trim_points.states.iter().rfind(|state| state.position <= position)?;
         Some((point.position, point.last_commit))
     }
 
-    /// The position of the newest trim point at or before a log index.
+    /// Finds the newest point at or before Raft log index `index` at which the log can be trimmed,
+    /// and returns its journal position.
     pub fn trim_point_at(&self, index: u64) -> Option<Position> {
         let trim_points = self.trim_points.lock();
         let is_before = |state: &&MachineState| state.applied.is_some_and(|id| id.index <= index);
@@ -165,7 +172,8 @@ impl StateMachineShared {
 }
 
 impl TrimPoints {
-    /// Returns the newest trim point at or before `self.trim`, and drops the older ones.
+    /// Returns the newest saved state (trim point) up to which the log may be trimmed, which is the
+    /// last one at or before the position `self.trim`. Drops the older trim points.
     fn trimmable(&mut self) -> Option<&MachineState> {
         while self.states.get(1).is_some_and(|next| next.position <= self.trim) {
             self.states.pop_front();
@@ -173,8 +181,8 @@ impl TrimPoints {
         self.states.front().filter(|state| state.position <= self.trim)
     }
 
-    /// Records an applied entry, and adds a trim point if one is due. `segment` is the WAL segment
-    /// of that entry, if known.
+    /// Records an applied entry. If it is time for another point at which the log can be trimmed,
+    /// also saves a copy of `state`. `segment` is the WAL segment of the entry, if known.
     fn add(&mut self, state: &MachineState, segment: Option<u64>) {
         if let Some(id) = state.applied {
             self.positions.applied(state.position, id.index);
@@ -183,8 +191,9 @@ impl TrimPoints {
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         match self.states.back_mut() {
-            // Only Raft's own entries (blank and membership entries) were applied since this trim
-            // point. They are never delivered to the sink, so advance the trim point past them.
+            // Only Raft's own entries (blank and membership entries) were applied since this saved
+            // state. They are never delivered to storage, so they may be trimmed with it: replace
+            // the saved state with the current one.
             Some(point) if point.position == state.position => {
                 point.clone_from(state);
                 return;
@@ -207,15 +216,16 @@ impl TrimPoints {
 pub(crate) struct StateMachine {
     log: GroupLog,
     feed: Arc<Feed>,
-    /// A term whose first entry is applied but not yet published in `shared.leadership`.
+    /// The start of a new Raft term whose first entry has been applied. It is kept here until it is
+    /// published in `shared.leadership`.
     term_start: Option<Leadership>,
     state: MachineState,
     pub shared: Arc<StateMachineShared>,
 }
 
 impl StateMachine {
-    /// Restores the state machine from the durable Raft snapshot. The sink already has the entries
-    /// up to `persisted`.
+    /// Restores the state machine from the durable Raft snapshot. `sink`, the receiver of committed
+    /// entries, already has the entries up to position `persisted`.
     pub fn open(
         journal: JournalId,
         log: GroupLog,
@@ -317,8 +327,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
-            // Batch the entries that are ready: deliver them in one call, then complete their
-            // appends.
+            // Collect all entries that are available now, deliver them to the crossbar in one call,
+            // and then complete their appends.
             let (mut deliveries, mut responses, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut next = Some(first);
             let mut is_full = false;
@@ -337,8 +347,9 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 }
             }
             self.feed.push(deliveries);
-            // Publish a new term only after `feed.push` above. A caller of `lead` relies on the
-            // feed having all entries of earlier terms.
+            // Publish a new term only after `feed.push` above. Publishing it makes `lead` return,
+            // and the caller of `lead` relies on all entries of earlier terms having been queued
+            // for delivery.
             if let Some(term_start) = self.term_start.take() {
                 self.shared.leadership.send_replace(Some(term_start));
             }
@@ -353,8 +364,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        // Build a snapshot only from a trim point that storage has persisted. A snapshot ahead of
-        // storage would purge entries that must be delivered again after a crash.
+        // Build a snapshot only from a saved state whose entries storage has already persisted. A
+        // snapshot ahead of storage would purge entries that must be delivered again after a crash.
         let possible = self.shared.trim_points.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }
@@ -406,7 +417,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     }
 }
 
-/// Builds a snapshot from one trim point and makes it durable.
+/// Builds a Raft snapshot from one saved state of the state machine, and makes the snapshot
+/// durable.
 pub(crate) struct SnapshotBuilder {
     shared: Arc<StateMachineShared>,
     log: GroupLog,

@@ -1,4 +1,5 @@
-//! openraft's log storage over one group of the shared log.
+//! Implements openraft's log storage for one Raft group, on the WAL that all groups of the node
+//! share.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -18,7 +19,7 @@ use super::types::{
 use crate::error::LogFailure;
 use crate::log::{Completion, Log};
 
-/// The approximate size of one read from the WAL.
+/// The approximate maximum size of one read from the WAL.
 const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// One group's view of the shared WAL.

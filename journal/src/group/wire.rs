@@ -37,8 +37,8 @@ use super::network::{
 use super::types::JournalTypes;
 
 const WIRE_VERSION: u8 = 1;
-/// The maximum number of responses handled in one batch. The stream's window bounds the bytes of
-/// the appends in flight.
+/// The maximum number of append responses handled in one batch. The bytes of the appends in flight
+/// are limited separately, by the stream's flow control window.
 const RESPONSE_BATCH_MAX: usize = 64;
 
 fn failed(reason: impl ToString) -> TransportError {
@@ -129,7 +129,8 @@ impl Transport for WireTransport {
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
-            // A lost notice is harmless: the leader's next append carries the commit index.
+            // Losing this message is harmless, because the leader's next append carries the commit
+            // index.
             let _ = self.wire.notify(route, body.into());
         }
     }

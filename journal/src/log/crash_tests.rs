@@ -280,7 +280,8 @@ fn recovery_after_failed_fsync_makes_recovered_records_durable() {
         let log = open(&files).expect("a new log");
         files.fail_syncs(random.random_range(0..20), 1);
         work(&log, &Model::new(), 1, &mut random);
-        // Without a power loss, the failed write is still readable.
+        // There was no power loss, so the data whose fsync failed is still readable when the WAL is
+        // reopened.
         let log = open(&files).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let before = found(&log, seed);
         log.close();

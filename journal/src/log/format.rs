@@ -15,13 +15,13 @@
 //! tail from corruption: if a valid record belongs to a batch that starts after the damaged bytes,
 //! those bytes had been durable.
 
-/// The version that this program writes, and the newest that it reads.
+/// The WAL format version that this program writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
 /// The offset of a segment's first record.
 pub const DATA_START: u64 = 4096;
 pub const RECORD_HEADER_BYTES: usize = 40;
-/// The largest payload. A transaction writes at most 64 MiB (`docs/reference/limits.md`), plus keys
-/// and framing.
+/// The largest payload of a WAL record. It must hold the largest transaction, which writes 64 MiB
+/// (`docs/reference/limits.md`), plus that transaction's keys and framing.
 pub const PAYLOAD_BYTES_MAX: usize = 384 << 20;
 const SEGMENT_HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"QUORATEJ";
@@ -42,7 +42,8 @@ pub enum RecordKind {
     Committed = 5,
     /// The group's latest snapshot, in the payload.
     Snapshot = 6,
-    /// Ends the copy of every group's vote, purge position and snapshot at the start of a segment.
+    /// Marks the end of the copy of every group's vote, purge position and snapshot that is written
+    /// at the start of a segment.
     Checkpoint = 7,
 }
 
@@ -61,7 +62,8 @@ impl RecordKind {
     }
 }
 
-/// The index of a [`RecordKind::Truncate`] that removes all entries.
+/// The `index` value in a [`RecordKind::Truncate`] record which means that all of the group's
+/// entries are removed.
 pub const KEEP_NONE: u64 = u64::MAX;
 
 /// A record's header, without the header's own checksum.

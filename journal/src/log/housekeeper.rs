@@ -37,8 +37,8 @@ pub(crate) fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Runs all pending tasks on the caller's thread. For simulations, which have no housekeeper
-/// thread.
+/// Prepares and removes segment files on the caller's thread until no such work is pending. It is
+/// for simulations, which have no background thread for this work.
 pub(crate) fn run_pending(shared: &Shared) {
     loop {
         let task = next_task(&mut shared.state.lock());
@@ -48,7 +48,8 @@ pub(crate) fn run_pending(shared: &Shared) {
     }
 }
 
-/// Runs one task. Returns false if the housekeeper must exit.
+/// Runs one task of the background thread that prepares and removes segments. Returns false if that
+/// thread must exit.
 fn perform(shared: &Shared, task: Task) -> bool {
     match task {
         Task::End => return false,
@@ -84,8 +85,9 @@ fn next_task(state: &mut State) -> Option<Task> {
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
     let known = shared.state.lock().space.last_error.as_ref().map(|error| error.kind());
-    // Log without holding the lock: the server's log file may be on the same disk. Every append
-    // retries the allocation, so only changes are logged.
+    // Write the log message without holding the WAL's mutex, because the server's log file may be
+    // on the same failing disk. Every append retries the allocation, so log only when the result
+    // differs from the previous one.
     match &result {
         Err(error) if known != Some(error.kind()) => {
             tracing::warn!(%error, "could not preallocate a WAL segment");
@@ -117,8 +119,8 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
     shared.rotation.notify_all();
 }
 
-/// Removes an obsolete segment. If there is no spare, recycles it instead, since its blocks are
-/// already allocated.
+/// Removes an obsolete WAL segment. If no spare segment file is ready for future writes and this
+/// one has the normal size, it becomes the spare instead, since its blocks are already allocated.
 fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
     reached(Mark::LogSegmentRemoved);
     let directory = &shared.config.directory;
@@ -148,8 +150,8 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         Ok(None) => shared.space_changed.notify_waiters(),
         Err(error) => {
             let error: io::Error = error;
-            // Segments must be removed in order, so drop the rest of the queue too. They are found
-            // obsolete again after a restart.
+            // Segments must be removed in order, so after this failure forget the other obsolete
+            // segments too. They are found to be obsolete again after a restart.
             tracing::warn!(%error, sequence, "could not remove an obsolete WAL segment");
             shared.state.lock().obsolete.clear();
         }

@@ -1,5 +1,6 @@
-//! Reports the WAL's pending I/O to the disk monitor. The WAL reads no clock for this: the monitor
-//! detects a stall by seeing the same batch or allocation number in two samples.
+//! Reports the WAL's pending I/O to the disk monitor. The WAL reads no clock for this. It numbers
+//! its write batches and segment allocations, and the monitor detects a stall when the same number
+//! is pending in two samples.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +17,7 @@ pub(crate) struct WriterProgress {
 /// A sample of the WAL's pending I/O.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogProgress {
-    /// The number of the batch that is being written or is queued.
+    /// The sequence number of the write batch that is being written or is queued, if any.
     pub pending_batch: Option<u64>,
     /// The number of the segment allocation that is in progress, if any.
     pub pending_segment: Option<u64>,
@@ -46,8 +47,8 @@ impl Log {
                 return;
             }
             if space.spare.is_some() {
-                // A normal spare exists, so the allocation that failed was for an oversized entry.
-                // That entry has been rejected, so there is nothing to retry.
+                // A spare segment of the normal size exists, so the allocation that failed was for
+                // an oversized entry. That entry has been rejected, so there is nothing to retry.
                 space.last_error = None;
                 return;
             }

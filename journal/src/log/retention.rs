@@ -27,7 +27,8 @@ impl Log {
         enough.map(|(number, _)| *number)
     }
 
-    /// The index of a group's first entry that is not in a segment before `segment`.
+    /// The index of the Raft group's first entry that is stored in `segment` or later, or is not
+    /// yet written.
     pub(crate) fn first_index_from(&self, group: u32, segment: u64) -> Option<u64> {
         let state = self.shared.state.lock();
         let group = state.groups.get(&group)?;

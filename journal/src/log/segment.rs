@@ -61,14 +61,15 @@ pub(crate) fn prepare(files: &dyn Files, path: PathBuf, bytes: u64) -> io::Resul
     match filled {
         Ok(()) => Ok(Spare { path, file, bytes }),
         Err(error) => {
-            // Best effort: recovery removes any spare that remains.
+            // Ignore an error: recovery removes any spare segment file that remains.
             let _ = files.remove(&path);
             Err(error)
         }
     }
 }
 
-/// Makes a spare the next segment of the WAL. The change is durable on return.
+/// Turns a preallocated spare file into the next segment of the WAL. The change is durable on
+/// return.
 pub(crate) fn activate(
     files: &dyn Files,
     directory: &Path,

@@ -15,7 +15,7 @@ use super::format::{DATA_START, record_bytes};
 use super::{Log, Shared};
 use crate::error::LogFailure;
 
-/// The largest reservation.
+/// The most WAL space that one reservation may cover.
 const RESERVATION_BYTES_MAX: u64 = 512 << 20;
 
 /// Reserved WAL space. It is released when the entry is written, or on drop.
@@ -34,15 +34,15 @@ impl std::fmt::Debug for Reservation {
 /// Why a reservation failed.
 #[derive(Debug)]
 pub enum ReserveError {
-    /// No segment could be prepared.
+    /// No new WAL segment could be allocated, usually because the disk is full.
     Full { reason: String },
     /// The WAL has stopped.
     Failed(LogFailure),
 }
 
 impl Reservation {
-    /// Makes the writer responsible for releasing the reservation. Returns its bytes, or zero on a
-    /// second call.
+    /// Makes the WAL's writer responsible for releasing this reserved space. Returns the number of
+    /// reserved bytes, or zero on a second call.
     pub(crate) fn hand_to_writer(&self) -> u64 {
         if self.is_released.swap(true, Ordering::AcqRel) { 0 } else { self.bytes }
     }
@@ -61,7 +61,8 @@ enum Decision {
     Granted,
     /// The space is taken by other reservations. Retry when their entries have been written.
     Wait,
-    /// A new segment is needed. Holds the number of the allocation attempt to wait for.
+    /// A new WAL segment must be allocated first. Holds the number of the allocation that the
+    /// caller must wait for.
     Prepare(u64),
 }
 

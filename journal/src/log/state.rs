@@ -129,7 +129,8 @@ pub(crate) struct Space {
     /// The free bytes in the current segment.
     pub current_left: u64,
     pub spare: Option<Spare>,
-    /// The minimum size of the spare that the housekeeper is asked to prepare.
+    /// If set, the background thread is asked to prepare a spare segment file of at least this
+    /// size.
     pub requested_bytes: Option<u64>,
     /// Whether the housekeeper thread is preparing a spare segment file.
     pub preparing: bool,
@@ -149,7 +150,7 @@ pub(crate) struct State {
     /// The commit indexes that changed since the last batch. They are written with the next one.
     pub committed: HashMap<u32, EntryId>,
     pub space: Space,
-    /// Segments that no group needs, oldest first, for the housekeeper to remove.
+    /// Segments that no Raft group needs any more, oldest first. A background thread removes them.
     pub obsolete: VecDeque<(u64, LiveSegment)>,
     pub failure: Option<LogFailure>,
     /// New requests are rejected, and the writer exits when the queue is empty.

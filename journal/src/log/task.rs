@@ -1,7 +1,7 @@
-//! Runs the writer as a tokio task, for single-threaded deterministic simulation.
+//! Runs the WAL's writer as a tokio task, for single-threaded deterministic simulation.
 //!
-//! The task uses the production writer, and does the housekeeper's work between batches. It cannot
-//! block on a full disk, so that stops the WAL.
+//! The task uses the production writer, and also prepares and removes segment files between
+//! batches. It cannot wait for free space, so a full disk during a write stops the WAL.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl WriterSignal {
     }
 }
 
-/// Writes batches until the WAL is closed or poisoned.
+/// Writes batches until the WAL is closed or has failed.
 pub(crate) async fn write(mut writer: Writer, latency: DiskLatency) {
     let shared = writer.shared.clone();
     loop {

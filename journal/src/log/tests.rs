@@ -175,7 +175,7 @@ fn group_commit_shares_one_fsync() {
 
 /// Checks: D1
 #[test]
-fn failed_fsync_poisons_wal() {
+fn failed_fsync_stops_wal_permanently() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");

@@ -37,8 +37,8 @@ use crate::error::LogFailure;
 
 /// A batch is closed when it has this many bytes.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
-/// Payloads up to this size are copied next to their header; larger ones are written from where
-/// they are.
+/// Payloads up to this size are copied into the write buffer after their record header. Larger ones
+/// are written from their own buffers, without a copy.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// The buffer capacity that the writer keeps between batches.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
@@ -61,7 +61,8 @@ pub(crate) struct Writer {
     pub end: u64,
     /// The WAL's segments, oldest first. The last one is being written.
     pub segments: Vec<WrittenSegment>,
-    /// Each group's metadata as of the last written record. It may lag the shared state.
+    /// Each Raft group's metadata as of the last written record. It may be older than the metadata
+    /// in the shared `State`, which also reflects queued requests.
     pub metadata: BTreeMap<u32, GroupMetadata>,
     /// An empty batch, kept so that its buffers are reused. The writer takes it out of this field
     /// while it writes a batch.
@@ -78,8 +79,8 @@ struct Record {
     serial: u64,
 }
 
-/// One request's records and its completion. The records may span batches and segments; the
-/// completion runs after the last.
+/// The records of one WAL request, and its completion callback. The records may span batches and
+/// segments; the callback runs after the last record is durable.
 struct Work {
     records: Records,
     done: Option<Completion>,
@@ -203,7 +204,7 @@ impl Batch {
 }
 
 impl Writer {
-    /// Writes batches until the WAL is closed or poisoned.
+    /// Writes batches until the WAL is closed or has failed.
     pub fn run(mut self) {
         while let Some((work, commit_indexes)) = self.take_requests() {
             if !self.write_or_stop(work, commit_indexes) {
@@ -213,7 +214,8 @@ impl Writer {
         self.end();
     }
 
-    /// Writes the requests. On an error, poisons the WAL, fails the requests and returns false.
+    /// Writes the requests. On an error, stops the WAL permanently, fails the requests and returns
+    /// false.
     pub fn write_or_stop(
         &mut self,
         work: VecDeque<Request>,
@@ -222,7 +224,8 @@ impl Writer {
         let written = self.write(work, commit_indexes);
         self.shared.progress.is_writing.store(false, Ordering::Relaxed);
         let Err((failure, waiting)) = written else { return true };
-        // Poison first, so that a caller who sees the error and retries is rejected.
+        // Mark the WAL as failed before reporting the error, so that a caller who sees the error
+        // and retries is rejected.
         self.shared.poison(failure.clone());
         for done in waiting {
             done(Err(failure.clone()));
@@ -240,8 +243,8 @@ impl Writer {
         self.shared.space_changed.notify_waiters();
     }
 
-    /// Blocks until requests are queued, and takes them all, with the changed commit indexes.
-    /// Returns `None` when the WAL is closing or poisoned.
+    /// Blocks until requests are queued, and returns all of them together with the commit indexes
+    /// that have changed. Returns `None` when the WAL is closing or has failed.
     pub fn take_requests(&mut self) -> Option<(VecDeque<Request>, HashMap<u32, EntryId>)> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
@@ -322,8 +325,9 @@ impl Writer {
         self.segments.last().map_or(0, |segment| segment.sequence)
     }
 
-    /// Updates the segment's highest indexes or the group's metadata for a record that joins the
-    /// batch.
+    /// Updates the writer's bookkeeping for a record that is added to the batch. An entry raises
+    /// its group's highest index in the current segment; any other record updates its group's
+    /// metadata.
     fn track_record(&mut self, record: &Record) {
         if record.kind == RecordKind::Entry {
             if let Some(segment) = self.segments.last_mut() {
@@ -343,7 +347,8 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs the batch, releases its `reserved_bytes`, and runs the completions.
+    /// Writes and syncs the batch, releases the WAL space that was reserved for it
+    /// (`reserved_bytes`), and calls the requests' completion callbacks.
     fn write_batch(
         &mut self,
         batch: &Batch,
@@ -397,8 +402,9 @@ impl Writer {
         LogFailure::Files { file: self.path.clone(), doing, error: Arc::new(error) }
     }
 
-    /// Switches to the next segment and writes its checkpoint. Blocks on a full disk. Entries have
-    /// reserved their space, so only metadata records can be blocked here.
+    /// Switches to the next segment, and starts it with a copy of every group's metadata (a
+    /// checkpoint). Blocks on a full disk. Entries have reserved their space in advance, so only
+    /// metadata records can be blocked here.
     fn rotate(&mut self, record_bytes: u64) -> Result<(), LogFailure> {
         let checkpoint = self.checkpoint_records();
         let checkpoint_bytes: u64 =
@@ -417,7 +423,7 @@ impl Writer {
         self.write_checkpoint(checkpoint)
     }
 
-    /// Makes an activated segment the current one.
+    /// Makes a segment that was just added to the WAL the one that the writer appends to.
     fn adopt(&mut self, spare: Spare, path: PathBuf, sequence: u64) {
         let segment = LiveSegment { path: path.clone(), file: spare.file.clone() };
         self.shared.state.lock().segments.insert(sequence, segment);
@@ -515,12 +521,14 @@ impl Writer {
         }
     }
 
-    /// Asks the housekeeper for the next segment once the current one is half full.
+    /// Asks the background thread to prepare the next segment file once the current segment is half
+    /// full.
     fn ask_for_spare(&self) {
         let mut state = self.shared.state.lock();
         let space = &mut state.space;
         let half_used = self.end > self.bytes / 2;
-        // After a failed allocation, only a request that needs the space retries.
+        // Do not request a spare segment in advance if the last allocation failed. Only an append
+        // that needs the space retries the allocation.
         let idle =
             space.requested_bytes.is_none() && !space.preparing && space.last_error.is_none();
         if half_used && idle && space.spare.is_none() {
@@ -530,7 +538,7 @@ impl Writer {
     }
 
     /// Queues obsolete segments for removal, oldest first. A segment is obsolete when its entries
-    /// are purged and a later segment has a checkpoint.
+    /// are purged and a later segment has a copy of every group's metadata (a checkpoint).
     pub fn collect_obsolete(&mut self) {
         let mut obsolete = 0;
         for (position, segment) in self.segments.iter().enumerate() {

@@ -20,7 +20,8 @@ use crate::revocation::{LIST_FILE, Revoked};
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Inode, size and time of the last change of each file that exists.
+/// For each certificate file: its inode, size and time of last change, or `None` if the file does
+/// not exist.
 type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 #[derive(Default)]
@@ -47,7 +48,7 @@ pub struct CertificateSource {
     pub renewal: Option<Renewal>,
 }
 
-/// The certificates and revocations that a node has loaded.
+/// The TLS certificates and the list of revoked certificates that a node has loaded.
 pub struct Credentials {
     pub store: Arc<CertificateStore>,
     folder: PathBuf,
@@ -96,7 +97,8 @@ impl Credentials {
             .collect()
     }
 
-    /// Whether files have changed, or a retry or renewal is due. Call it every [`POLL_INTERVAL`].
+    /// Whether the certificates must be reloaded, because their files have changed or a retry or
+    /// renewal is due. Call it every [`POLL_INTERVAL`].
     pub fn is_outdated(&self) -> bool {
         let (stamps, mut watch) = (self.stamps(), self.watch.lock());
         let is_changed = stamps == watch.seen && stamps != watch.loaded;
@@ -200,9 +202,9 @@ impl Credentials {
     }
 }
 
-/// Why peers that accept the certificate `old` would reject `new`, if they would. A certificate
-/// that names no node is presented only to the SQL clients of a single node, so it may have any
-/// issuer.
+/// Returns the reason why peers that accept the certificate `old` would reject `new`, or `None` if
+/// they would accept it. A certificate without a node name is presented only to the SQL clients of
+/// a single node, so it may have any issuer.
 fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
     let node_names = |chain: &Chain| -> Vec<String> {
         let is_of_node =
@@ -221,8 +223,8 @@ fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
         .then(|| "no CA in ca.crt has signed it".to_owned())
 }
 
-/// Keeps the certificates current while a node waits for its cluster or its primary, which may take
-/// longer than their lifetime.
+/// Keeps renewing and reloading the certificates while a starting node waits for its cluster or its
+/// primary. That wait may be longer than the certificates' lifetime.
 pub async fn keep_current(source: &CertificateSource, security: &Security) -> Infallible {
     let mut credentials: Option<Credentials> = None;
     loop {

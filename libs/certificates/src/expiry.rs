@@ -1,4 +1,4 @@
-//! The chain from a node's certificate to its CA, and when it stops being valid.
+//! Finds the chain from a node's certificate to its CA, and computes when that chain expires.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use rustls::server::ParsedCertificate;
 use crate::files::{self, CertificateInfo};
 use crate::issue::{DAY, Kind, now};
 
-/// The status warns this long before a certificate expires.
+/// The node's status shows a warning from this long before a certificate expires.
 const WARNING_PERIOD: Duration = DAY.saturating_mul(30);
 
 #[derive(Clone)]
@@ -48,8 +48,8 @@ impl Chain {
     }
 
     /// Returns warnings about certificates that expire soon. If the node renews its own
-    /// certificate, `renewed_for` is that certificate's lifetime, and it causes a warning only if
-    /// its renewal is overdue.
+    /// certificate, `renewed_for` is that certificate's lifetime. Such a certificate causes a
+    /// warning only if its renewal is overdue.
     pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
         let is_near = |found: &CertificateInfo, period: Duration| {
             found.seconds_left() < period.as_secs().cast_signed()

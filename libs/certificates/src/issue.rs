@@ -65,7 +65,7 @@ impl Kind {
 pub struct Request {
     pub kind: Kind,
     pub subject: String,
-    /// Host names and addresses.
+    /// The host names and IP addresses that the certificate is to be valid for.
     pub names: Vec<String>,
     pub lifetime: Duration,
 }
@@ -180,7 +180,8 @@ impl Authority {
         write_private(&directory.join("ca.crt"), all.as_bytes())
     }
 
-    /// Updates the folder's `ca.crt` if it differs.
+    /// Writes this CA's list of trusted certificates to `ca.crt` in `folder`, unless the file
+    /// already has that content.
     pub fn copy_trusted(&self, folder: &Path) -> Result<(), Exit> {
         let file = folder.join("ca.crt");
         if std::fs::read(&file).is_ok_and(|known| known == self.certificates.as_bytes()) {
@@ -209,8 +210,9 @@ impl Authority {
         self.issue_numbered(folder, request, None, write_private)
     }
 
-    /// Like [`Authority::issue`], with an explicit serial number instead of one derived from the
-    /// key. `write` replaces each of the two files.
+    /// Issues a certificate like [`Authority::issue`], but with an explicit serial number instead
+    /// of one derived from the key. `write` is called to replace the certificate file and the key
+    /// file.
     pub fn issue_numbered(
         &self,
         folder: &Path,

@@ -1,4 +1,5 @@
-//! A node's own certificate: generated with a CA at the first start, and presented to SQL clients.
+//! Manages a node's own certificate, which it presents to SQL clients. At the first start, the node
+//! generates this certificate together with a CA.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use crate::files;
 use crate::issue::{Authority, DAY, Kind, Request};
 use crate::revocation::Revoked;
 
-/// The validity of a generated CA and certificate. Nothing renews them, so they must not expire in
-/// practice.
+/// The validity in days of the CA and certificate that a node generates for itself. Nothing renews
+/// them, so they must not expire in practice.
 const OWN_DAYS: u32 = 36_500;
 /// The common name of a certificate that a node issues for itself.
 pub const OWN_SUBJECT: &str = "quorate node";

@@ -2,8 +2,8 @@
 //!
 //! During a CA rotation, a node must not present a certificate of the new CA before all its peers
 //! trust that CA. So a new `ca.crt` alone changes only the trusted CAs. The node issues a new
-//! certificate when `quorate cert rotate` requests one, when its signer is no longer trusted, or
-//! when half of the lifetime has passed.
+//! certificate when `quorate cert rotate` requests one, when the CA that signed its certificate is
+//! no longer trusted, or when half of the certificate's lifetime has passed.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -26,7 +26,7 @@ pub const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
 /// keeps a copy of the last version of this file that it has acted on.
 pub const ROTATION_FILE: &str = "ca.rotated";
 
-/// Asks the nodes that use this directory for new certificates.
+/// Asks all nodes that use this CA directory to issue themselves new certificates.
 pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
     write_private(&ca_directory.join(ROTATION_FILE), format!("{}\n", now().as_nanos()).as_bytes())
 }
@@ -57,8 +57,8 @@ impl Renewal {
         own.seconds_left() <= (self.lifetime / 2).as_secs().cast_signed()
     }
 
-    /// Issues a new certificate at startup. Keeps the existing one only if it is valid and signed
-    /// by the previous CA of a rotation in progress.
+    /// Issues a new node certificate at startup. The existing certificate is kept only during a CA
+    /// rotation, if it is still valid and was signed by the previous CA.
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();

@@ -2,8 +2,8 @@
 //! `ca.crt`.
 //!
 //! A node trusts the file as it trusts `ca.crt`, and matches entries by issuer name and serial
-//! number. rustls's own CRL check does not fit: during a CA rotation two CAs have the same name,
-//! and it would reject every client of the one that did not sign the list.
+//! number. rustls's own CRL check cannot be used: during a CA rotation two CAs have the same name,
+//! and rustls would reject every client of the CA that did not sign the list.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::issue::{Authority, Kind, now};
 
 pub const LIST_FILE: &str = "ca.crl";
 
-/// The issuer's name and the serial number.
+/// Identifies a certificate by its issuer's name and its serial number.
 type CertificateId = (Vec<u8>, Vec<u8>);
 
 fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
@@ -44,15 +44,16 @@ fn series_of(serial: &[u8]) -> Option<&[u8]> {
         .then(|| &serial[..SERIES_BYTES])
 }
 
-/// The key under which a certificate is looked up among the revoked ones: its issuer and its series
-/// (the part of the serial number that renewals keep). A certificate without a series uses its
-/// whole serial number.
+/// The key under which a certificate is looked up among the revoked ones: its issuer, and the
+/// prefix of its serial number that renewals keep. If the serial number has no such prefix, all of
+/// it is used.
 fn scope((issuer, serial): CertificateId) -> CertificateId {
     (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
 }
 
-/// Generates a serial number. A renewal keeps the series (the leading bytes) of the certificate
-/// `renewed`; any other certificate starts a new series.
+/// Generates a certificate serial number. If the new certificate renews the certificate `renewed`,
+/// it keeps the leading bytes of that serial number, so that both can be revoked together.
+/// Otherwise the leading bytes are new.
 pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
     let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
     let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();
@@ -65,7 +66,8 @@ fn unusable(file: &Path, reason: impl std::fmt::Display) -> Exit {
     Exit::new(Code::Usage, format!("{} cannot be used: {reason}", file.display()))
 }
 
-/// The entries of a folder's list; none if it has no list.
+/// Reads the certificate revocation list in `folder`. Returns no entries if the folder has no such
+/// list.
 fn read(folder: &Path) -> Result<Vec<(CertificateId, RevokedCertParams)>, Exit> {
     let file = folder.join(LIST_FILE);
     let pem = match std::fs::read(&file) {
@@ -139,7 +141,7 @@ pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), 
     Ok(())
 }
 
-/// Copies the CA's list, if there is one, into a node's folder.
+/// Copies the CA's certificate revocation list, if there is one, into a node's folder.
 pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
     let file = directory.join(LIST_FILE);
     match std::fs::read(&file) {
@@ -162,8 +164,8 @@ impl Revoked {
         Ok(Revoked(Arc::new(ids)))
     }
 
-    /// Fails closed: a certificate that cannot be parsed counts as revoked, unless the lists are
-    /// empty.
+    /// Whether `certificate` is revoked. A certificate that cannot be parsed counts as revoked,
+    /// unless the revocation lists are empty.
     pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         !self.0.is_empty()
             && X509Certificate::from_der(certificate)

@@ -7,9 +7,11 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal};
 
 use crate::route::Route;
 
-/// Commit requests sent before the coordinator switches to status queries.
+/// The maximum number of times that the coordinator sends a commit request. After that it only asks
+/// for the transaction's status.
 pub const MAX_ATTEMPTS: u32 = 3;
-/// Status queries sent before the outcome is reported as unknown.
+/// The maximum number of status queries that the coordinator sends before it reports the outcome as
+/// unknown.
 pub const MAX_STATUS_QUERIES: u32 = 3;
 /// How long the coordinator first waits for a reply before it sends the request again; each later
 /// timeout is twice as long. It exceeds the time for which a shard's vote is valid, so most
@@ -58,13 +60,13 @@ pub struct Coordinator {
     request: CommitRequest,
     route: Option<Route>,
     state: State,
-    /// A refusal that answered one copy of a repeated request, while another copy may still commit.
-    /// It is reported once a status query confirms the abort.
+    /// A refusal of one copy of a commit request that was sent several times. Another copy may
+    /// still commit, so the refusal is reported only once a status query confirms the abort.
     refusal: Option<Refusal>,
 }
 
-/// Whether a refusal decides the transaction. A request may be sent several times, and other
-/// refusals apply only to the copy that they answer.
+/// Whether a refusal proves that the transaction is aborted. A commit request may be sent several
+/// times, and the refusals excluded here say only that one of these copies had no effect.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }

@@ -14,7 +14,7 @@ pub enum EncodingError {
     /// The value is not of the column's type.
     #[error("value does not have the type of its column")]
     WrongType,
-    /// A type without an order cannot be in a key.
+    /// Values of this type have no order, so they cannot be part of a key.
     #[error("type {0} cannot be in a key")]
     Unsupported(types::Oid),
 }

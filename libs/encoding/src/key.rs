@@ -236,8 +236,9 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
                 return Err(EncodingError::WrongType);
             }
         }
-        // Only the catalog knows a user-defined type's representation, so the kind is stored with
-        // the value. All values of one type have the same kind, so the order is unaffected.
+        // Only the catalog knows how a user-defined type is represented, so store the value's
+        // `Datum` variant (its kind) with it. All values of one type have the same kind, so the
+        // order is unaffected.
         None => {
             out.push(own as u8);
             if let Datum::Array(array) = value {
@@ -524,9 +525,12 @@ fn decode_inet(bytes: &mut &[u8]) -> Result<Inet, EncodingError> {
     Ok(inet)
 }
 
-/// Writes the subtype, then 0 for the empty range, or 1 and both bounds. The lower bound is 0 if
-/// infinite; otherwise 1, the value, and 1 if it is exclusive. The upper bound is 2 if infinite;
-/// otherwise 1, the value, and 1 if it is inclusive.
+/// Encodes a range for a key: the subtype's OID, then the byte 0 for the empty range, or the byte 1
+/// and both bounds.
+///
+/// An infinite lower bound is the byte 0, and an infinite upper bound is the byte 2. A finite bound
+/// is the byte 1, the value, and a flag byte. The flag is 1 for an exclusive lower bound and for an
+/// inclusive upper bound.
 fn encode_range(range: &Range, out: &mut Vec<u8>) -> Result<(), EncodingError> {
     out.extend_from_slice(&oid::to_stored(range.element).to_be_bytes());
     if range.is_empty {

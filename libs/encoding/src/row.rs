@@ -25,7 +25,7 @@ pub const ROW_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 
 /// Converts an integer to the width of its column. Returns `None` if the value already has the
-/// column's kind, and an error for any other mismatch.
+/// column's type, and an error for any other mismatch.
 fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     let own = Kind::of(datum);
     if own == kind {
@@ -47,15 +47,16 @@ fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
 }
 
 /// Appends the encoded row. `types` has one entry per value. A value of a user-defined type is
-/// stored with its kind, which only the catalog could supply otherwise.
+/// stored together with its `Datum` variant (its kind), because otherwise decoding it would need
+/// the catalog.
 pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<(), EncodingError> {
     if values.len() != types.len() {
         return Err(EncodingError::WrongType);
     }
     let count = u16::try_from(values.len()).map_err(|_| EncodingError::WrongType)?;
     let start = out.len();
-    // Assume two-byte offsets, which suit most rows. For other widths the values are moved
-    // afterwards.
+    // Assume two-byte offsets, which suit most rows. If the row needs another offset width, its
+    // values are moved afterwards.
     let bitmap = start + HEADER_BYTES;
     let offsets = bitmap + values.len().div_ceil(8);
     let body = offsets + values.len() * 2;
@@ -202,7 +203,7 @@ impl<'a> RowView<'a> {
         Ok(Some(values + extent.start..values + extent.end))
     }
 
-    /// The version stamp, if the row was written with one.
+    /// The number that the writing transaction stored in the row for `xmin` to report, if any.
     pub fn stamp(&self) -> Option<u32> {
         let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
         Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))

@@ -11,7 +11,7 @@ use crate::value::{read_value, write_value};
 /// The maximum nesting depth of arrays and records.
 const MAX_NESTING: usize = 64;
 
-/// The length of values of a kind, if it never varies.
+/// The encoded length of the values of `kind`; `None` if their length varies.
 fn fixed_length(kind: Kind) -> Option<usize> {
     match kind {
         Kind::Null => Some(0),

@@ -19,7 +19,7 @@ pub enum Code {
     DiskFull = 7,
     Corrupt = 8,
     Clock = 9,
-    /// Never an exit code: the process restarts in place with `exec`.
+    /// This value is never used as an exit code. It makes the process restart in place with `exec`.
     Restart = 255,
 }
 

@@ -1,7 +1,9 @@
-//! Ties the threads that work for a statement to its memory charge and its interrupts.
+//! Tracks the memory of a statement across the threads that work for it, and lets those threads
+//! notice its cancellation.
 //!
-//! The charge is what those threads allocated minus what they freed. Memory that outlives the
-//! statement on purpose (caches, committed writes) is taken off with [`release`] or [`uncharged`].
+//! A statement is charged for what those threads allocated minus what they freed. Memory that is
+//! meant to outlive the statement (caches, committed writes) is excluded with [`release`] or
+//! [`uncharged`].
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -14,18 +16,18 @@ use crate::{Exceeded, Retained, ticker};
 /// Work counts as long-running after this many ticks of the coarse timer. Two ticks guarantee that
 /// at least one whole tick period has passed.
 const LONG_TICKS: u64 = 2;
-/// Work that has allocated this many bytes is expected to run long. The other connections are then
-/// moved off its thread at once, instead of after `LONG_TICKS`.
+/// A statement that has allocated this many bytes is expected to run long. The other connections
+/// that share its thread are then moved to another thread at once, instead of after `LONG_TICKS`.
 const LONG_BYTES: usize = 4 << 20;
 
-/// The session that owns an [`Account`]. Any call of `limits::check` may call these methods, so
-/// they must not take a lock that a statement may hold.
+/// The session whose statement's memory an [`Account`] tracks. Any call of `limits::check` may call
+/// these methods, so they must not take a lock that a statement may hold.
 pub trait Supervisor: Send + Sync {
     /// Fails if the statement was cancelled or has timed out.
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>>;
 
-    /// Called when the statement has occupied a [`ThreadKind::Shared`] thread for too long. Moves
-    /// the other connections to another thread.
+    /// Called when the statement has occupied a thread that also serves other connections
+    /// ([`ThreadKind::Shared`]) for too long. Moves those connections to another thread.
     fn unblock_thread(&self);
 }
 
@@ -44,7 +46,7 @@ pub struct Account {
     retained: Retained,
 }
 
-/// Links the current thread to the account that it works for.
+/// Links the current thread to the memory account of the statement that it works for.
 struct Attachment {
     account: Arc<Account>,
     kind: Cell<ThreadKind>,
@@ -54,8 +56,9 @@ struct Attachment {
 
 thread_local! {
     static ATTACHED: RefCell<Option<Attachment>> = const { RefCell::new(None) };
-    /// The value of [`thread_bytes`] when this thread's allocations were last added to an account.
-    /// Anything above it has not been charged yet.
+    /// The value of [`thread_bytes`] when this thread's allocations were last added to a
+    /// statement's memory account. The bytes allocated since then have not been charged to any
+    /// statement yet.
     static SETTLED: Cell<isize> = const { Cell::new(0) };
 }
 
@@ -64,14 +67,15 @@ impl Account {
         Account::with_retained(supervisor, Retained::default())
     }
 
-    /// Creates an account that shares an existing set of retained values. A session that outlives
-    /// the account keeps its values alive through `retained`.
+    /// Creates a memory account for a session's statements. Values that those statements pass to
+    /// `retain` go into the existing set `retained`, so a session that outlives the account still
+    /// keeps them alive.
     pub fn with_retained(supervisor: Arc<dyn Supervisor>, retained: Retained) -> Arc<Account> {
         ticker::start();
         Arc::new(Account { charged: AtomicUsize::new(0), supervisor, retained })
     }
 
-    /// Runs `work` on behalf of this account.
+    /// Runs `work`, and charges this thread's allocations during that time to this account.
     pub fn enter<T>(self: &Arc<Self>, kind: ThreadKind, work: impl FnOnce() -> T) -> T {
         let _entered = Entered::new(self, kind);
         work()
@@ -135,13 +139,14 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// The set in which the current session's retained values are kept, if this thread works for a
-/// session.
+/// The set that keeps values alive for the current session; `None` if this thread does not work for
+/// a session.
 pub(crate) fn retained() -> Option<Retained> {
     ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
 }
 
-/// Stops charging the statement for `bytes` of memory that will outlive it, such as a cache entry.
+/// Removes `bytes` from the current statement's memory usage. It is for memory that will outlive
+/// the statement, such as a cache entry.
 pub fn release(bytes: usize) {
     SETTLED.set(SETTLED.get().wrapping_add_unsigned(bytes));
 }
@@ -156,17 +161,17 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Resets this thread's memory charge to zero if the thread has no account, as in a step of a
-/// background job.
+/// Resets this thread's count of charged memory to zero if the thread does not work for a session's
+/// statement, as in a step of a background job.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());
     }
 }
 
-/// Returns the bytes charged to the statement. If the work has run long, also polls for
-/// cancellation. If it has run long or allocated much on a shared thread, moves the other
-/// connections off that thread.
+/// Returns the bytes of memory charged to the statement. If the statement has run long, this also
+/// checks whether it was cancelled. If it has run long or allocated much on a thread that other
+/// connections share, this moves those connections to another thread.
 pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
     let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
     ATTACHED.with_borrow(|attached| {

@@ -16,9 +16,9 @@ static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 struct Counter {
     published: Cell<isize>,
     pending: Cell<isize>,
-    /// The thread adds `pending` to the process-wide total when its magnitude exceeds this limit.
-    /// The limit is zero before [`FlushOnExit`] is registered and after it has run, so that no
-    /// bytes go uncounted when the thread exits.
+    /// The thread adds `pending` to the process-wide total when the magnitude of `pending` exceeds
+    /// this limit. The limit is zero before [`FlushOnExit`] is registered and after it has run, so
+    /// that no bytes go uncounted when the thread exits.
     batch: Cell<usize>,
     /// The allocations that the thread has not yet added to the process-wide total.
     allocations: Cell<u64>,
@@ -70,6 +70,8 @@ impl Counter {
     }
 }
 
+// Adds `bytes` to this thread's count of allocated memory.
+//
 // This function is not inlined in debug builds. This crate is always optimized, but a copy inlined
 // into an unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
@@ -78,7 +80,8 @@ fn count(bytes: isize) {
     COUNTER.with(|counter| counter.add_bytes(bytes));
 }
 
-// Debug builds do not inline this function, for the same reason as `count`.
+// Counts one allocation of `bytes` on this thread. Debug builds do not inline this function,
+// because a copy inlined into an unoptimized caller would not be optimized.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 fn count_allocation(bytes: isize) {
@@ -103,14 +106,15 @@ pub fn heap_bytes() -> usize {
     usize::try_from(HEAP_BYTES.load(Ordering::Relaxed)).unwrap_or(0)
 }
 
-/// Allocations and reallocations of this process; zero unless [`CountingAllocator`] is the global
-/// allocator. The total lacks fewer than 1,024 allocations of each running thread.
+/// The number of allocations and reallocations of this process; zero unless [`CountingAllocator`]
+/// is the global allocator. Threads report in batches, so fewer than 1,024 allocations of each
+/// running thread are missing from the total.
 pub fn allocations() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
 }
 
-/// Counts memory that was not obtained from the allocator as allocated, until this guard is
-/// dropped.
+/// A guard that counts memory which did not come from the allocator as if it did, until the guard
+/// is dropped.
 pub(crate) struct Mapped(isize);
 
 impl Mapped {

@@ -42,7 +42,8 @@ impl Budget {
         }
     }
 
-    /// Whether a statement may hold `statement` bytes while the node holds `node`.
+    /// Checks whether a statement may use `statement` bytes of memory while the whole node uses
+    /// `node` bytes.
     pub(crate) fn admit(self, statement: usize, node: usize) -> Result<(), Exceeded> {
         if statement > self.statement_bytes {
             return Err(Exceeded::StatementMemory { limit_bytes: self.statement_bytes });

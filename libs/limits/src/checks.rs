@@ -12,14 +12,14 @@ use crate::{Budget, account, node_bytes, ticker};
 /// height.
 pub const STACK_BYTES: usize = 32 << 20;
 
-/// With less stack than this, work moves to a new stack.
+/// If less stack space than this is left, the work continues on a new stack.
 const MINIMUM_STACK_BYTES: usize = STACK_BYTES / 4;
 
 /// The smallest allocation that `reserve` checks against the memory budgets in advance. A smaller
 /// one is counted by the next check.
 const RESERVE_THRESHOLD_BYTES: usize = 1 << 20;
 
-/// The value of [`STACK_FLOOR`] outside of [`catch`].
+/// The value of the stack limit [`STACK_FLOOR`] outside of [`catch`], where no check may fail.
 const DISARMED: usize = 0;
 
 /// Why a statement has to stop.
@@ -54,8 +54,8 @@ pub(crate) fn request_slow_path() {
     CHECKED_TICK.set(ticker::NEVER);
 }
 
-/// Unwinds to the nearest [`catch`] if the statement is too deep, too large, cancelled or timed
-/// out.
+/// Unwinds to the nearest [`catch`] if the statement uses too much stack or memory, was cancelled,
+/// or has timed out.
 // This function is not inlined in debug builds. This crate is always optimized, but a copy inlined
 // into an unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
@@ -66,14 +66,14 @@ pub fn check() {
     }
 }
 
-/// As [`check`], and also unwinds if `bytes` more would exceed a memory budget. It allocates
-/// nothing.
+/// Checks the statement's limits like [`check`], and also unwinds if allocating `bytes` more would
+/// exceed a memory budget. It allocates nothing.
 #[inline]
 pub fn reserve(bytes: usize) {
     if bytes >= RESERVE_THRESHOLD_BYTES { slow_path(bytes) } else { check() }
 }
 
-/// As [`check`], and also unwinds if `depth` exceeds `maximum`.
+/// Checks the statement's limits like [`check`], and also unwinds if `depth` exceeds `maximum`.
 #[inline]
 pub fn check_depth(depth: usize, maximum: usize) {
     if depth > maximum { raise(Exceeded::Depth) } else { check() }
@@ -98,13 +98,13 @@ fn slow_path(planned_bytes: usize) {
 #[cold]
 fn raise(exceeded: Exceeded) {
     if STACK_FLOOR.get() != DISARMED && !std::thread::panicking() {
-        // Unlike a panic, this does not run the panic hook.
+        // `resume_unwind` unwinds like a panic, but does not run the panic hook.
         resume_unwind(Box::new(exceeded));
     }
 }
 
-/// A guard that enables stack checks by setting `STACK_FLOOR`, and restores the previous value when
-/// dropped.
+/// A guard that enables stack depth checks by setting the stack limit `STACK_FLOOR`. It restores
+/// the previous limit when dropped.
 struct Armed(usize);
 
 impl Armed {

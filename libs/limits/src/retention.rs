@@ -1,6 +1,7 @@
 //! Keeps values alive for as long as the session or job that needs them.
 //!
-//! This is for values that are referred to by number, from places that cannot hold an [`Arc`].
+//! It is for values that are referred to only by a numeric id, from places that cannot hold an
+//! [`Arc`].
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -9,7 +10,8 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use crate::account;
 
-/// Owns the values that [`retain`] keeps for one session or job. Every [`crate::Account`] has one.
+/// Keeps alive the values that one session or job has passed to [`retain`]. Every
+/// [`crate::Account`] has one.
 #[derive(Clone, Default)]
 pub struct Retained(Arc<Mutex<HashMap<usize, Arc<dyn Any + Send + Sync>>>>);
 
@@ -17,8 +19,8 @@ thread_local! {
     static ENTERED: RefCell<Option<Retained>> = const { RefCell::new(None) };
 }
 
-/// A guard that makes a `Retained` the current thread's target for `retain`, and restores the
-/// previous target when dropped.
+/// A guard that makes `retain` on this thread store its values in a given `Retained` set. It
+/// restores the previous set when dropped.
 struct Entered(Option<Retained>);
 
 impl Drop for Entered {
@@ -28,15 +30,16 @@ impl Drop for Entered {
 }
 
 impl Retained {
-    /// Runs `work`, and keeps the values that it passes to `retain` in this set. This is for work
-    /// without an account, such as a step of a background job.
+    /// Runs `work`, and keeps the values that it passes to `retain` alive in this set. This is for
+    /// work that belongs to no session's statement, such as a step of a background job.
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = Entered(ENTERED.replace(Some(self.clone())));
         work()
     }
 }
 
-/// Keeps `value` until the current session or job ends; outside of both, until the process does.
+/// Keeps `value` alive until the current session or job ends. If the thread works for neither, the
+/// value lives until the process ends.
 pub fn retain(value: Arc<dyn Any + Send + Sync>) {
     static PROCESS: LazyLock<Retained> = LazyLock::new(Retained::default);
     let owner = ENTERED.with_borrow(Option::clone).or_else(account::retained);
@@ -63,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn retained_value_lives_until_each_retaining_session_and_job_ends() {
+    fn value_shared_by_a_session_and_a_job_is_freed_only_after_both_end() {
         let value = Arc::new(7);
         let (session, job) = (Account::new(Arc::new(Unsupervised)), Retained::default());
         for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! A coarse counter of elapsed time that costs one load to read.
+//! A coarse count of elapsed time, in ticks. Reading it costs only one atomic load.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_millis(10);
 
-/// A value that [`now`] never returns.
+/// A tick count that [`now`] never returns.
 pub(crate) const NEVER: u64 = 0;
 
 static TICKS: AtomicU64 = AtomicU64::new(NEVER + 1);
@@ -16,7 +16,7 @@ pub(crate) fn now() -> u64 {
     TICKS.load(Ordering::Relaxed)
 }
 
-/// Starts the counting thread, once per process.
+/// Starts the thread that advances the tick count. Only the first call in a process has an effect.
 pub(crate) fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once_force(|_| {

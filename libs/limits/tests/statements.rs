@@ -79,7 +79,7 @@ fn freed_cached_and_released_memory_is_not_charged() {
 }
 
 #[test]
-fn panic_passes_through_catch_and_leaves_limit_checks_disabled() {
+fn panic_in_a_statement_is_not_caught_as_a_limit_error_and_ends_limit_checks() {
     assert!(std::panic::catch_unwind(|| run(Arc::default(), || panic!("a defect"))).is_err());
     assert!(std::panic::catch_unwind(|| limits::check_depth(2, 1)).is_ok());
 }

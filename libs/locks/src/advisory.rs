@@ -1,8 +1,8 @@
 //! A re-entrant lock with session and transaction scope, as PostgreSQL's advisory locks have.
 //!
 //! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
-//! itself. In a cluster the lock is a stored row, and nodes of every release expect that only a
-//! waiter turns its own entry into a holder.
+//! itself. In a cluster the lock is stored in a row, and nodes of all versions of Quorate rely on
+//! each waiter moving itself from the queue to the holders.
 //!
 //! The types here are that row's format, so fields and variants must keep their order.
 
@@ -17,7 +17,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The table mode with the same conflicts and queueing.
+    /// The table lock mode that conflicts and queues in the same way as this advisory lock mode.
     fn table_mode(self) -> crate::Mode {
         match self {
             Mode::Shared => crate::Mode::TableShare,
@@ -136,7 +136,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         holders.map(|held| held.owner).chain(waiters.map(|waiter| waiter.owner))
     }
 
-    /// The owners that a queued owner waits for, ascending; none if it is not queued.
+    /// The sessions that the queued session `owner` waits for, in ascending order; empty if it is
+    /// not queued.
     pub fn blockers_of(&self, owner: O) -> Vec<O> {
         let Some(waiter) = self.waiter(owner) else { return Vec::new() };
         let mut blockers: Vec<O> = self.blockers(owner, waiter.mode).collect();
@@ -168,7 +169,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         held.map(|held| &mut held.counts)
     }
 
-    /// Joins the queue. An owner that is queued already keeps its place.
+    /// Adds `waiter` to the lock's wait queue. If its session is queued already, it keeps its
+    /// place.
     pub fn enqueue(&mut self, waiter: Waiter<O>) {
         if self.waiter(waiter.owner).is_none() {
             self.0.queue.push(waiter);
@@ -189,7 +191,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         true
     }
 
-    /// Undoes all of the owner's acquisitions in these scopes.
+    /// Releases every acquisition of this lock that `owner` has made in one of `scopes` (session or
+    /// transaction).
     pub fn release_scopes(&mut self, owner: O, scopes: &[Scope]) {
         for held in self.0.holders.iter_mut().filter(|held| held.owner == owner) {
             scopes.iter().for_each(|scope| *held.counts.in_scope(*scope) = 0);
@@ -205,14 +208,14 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         self.0.queue.retain(|waiter| keep(waiter.owner));
     }
 
-    /// Removes and returns all holders, so that they can be moved to another copy of the lock with
-    /// [`ReentrantLock::adopt`].
+    /// Removes and returns all holders of this lock, so that [`ReentrantLock::adopt`] can install
+    /// them in another instance that represents the same advisory lock.
     pub fn take_holders(&mut self) -> Vec<Holder<O>> {
         std::mem::take(&mut self.0.holders).into_vec()
     }
 
-    /// Installs holders that were granted elsewhere. Returns `false` if the lock has any holder
-    /// already.
+    /// Installs holders that acquired this advisory lock in another instance of it. Returns
+    /// `false`, and changes nothing, if this instance already has a holder.
     pub fn adopt(&mut self, holders: &[Holder<O>]) -> bool {
         let is_free = self.0.holders.is_empty();
         if is_free {
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn held_advisory_lock_rejects_holders_moved_from_another_copy() {
+    fn advisory_lock_imports_holders_only_while_nobody_holds_it() {
         let (mut local, mut stored) = (ReentrantLock::default(), ReentrantLock::default());
         assert!(local.try_acquire(1, Shared, Session) && stored.try_acquire(2, Shared, Session));
         let holders = local.take_holders();

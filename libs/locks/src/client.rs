@@ -1,5 +1,5 @@
-//! The sessions' side of locking: the nodes at which each session has locks, and the renewal of
-//! their leases.
+//! The client side of the lock service. It tracks the nodes at which each session has locks, and
+//! renews the leases of those locks.
 //!
 //! Leases are renewed by the process that runs the session, so they end when that process dies or
 //! hangs.
@@ -19,7 +19,8 @@ use crate::message::{Acquire, Entry, Grant, Owner, Request, Response};
 use crate::router::{Router, Target};
 use crate::server::TICK;
 
-/// Creates the sessions' handles and renews their leases. Each process that runs sessions has one.
+/// The lock service's client. It creates a handle for each session and renews the leases of the
+/// sessions' locks. Each process that runs sessions has one.
 pub struct Client {
     router: Arc<dyn Router>,
     handles: Mutex<Vec<Weak<Handle>>>,
@@ -73,7 +74,8 @@ impl Client {
         handle
     }
 
-    /// The waits on all nodes that answer and, if asked, the granted table locks.
+    /// Lists the waiting lock requests on all nodes that answer and, if `with_tables` is set, the
+    /// granted table locks.
     pub async fn list(&self, with_tables: bool) -> Vec<Entry> {
         let request = Request::List { with_tables };
         match Arc::clone(&self.router).call(Target::Cluster, request).await.response {
@@ -88,9 +90,11 @@ pub struct Handle {
     client: Arc<Client>,
     owner: Owner,
     sequence: AtomicU64,
-    /// The nodes at which the owner may have locks, each with the last sequence number sent to it.
+    /// The nodes at which this session may have locks, each with the sequence number of the last
+    /// lock request sent there.
     targets: Mutex<Vec<(Target, u64)>>,
-    /// The most recent background request. Each one waits for its predecessor.
+    /// The task of this session's most recent background lock request. Each such task waits for the
+    /// previous one, which keeps the requests in order.
     background: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -147,7 +151,7 @@ impl Handle {
         }
     }
 
-    /// Sends a request and ignores its response.
+    /// Sends a lock request in the background and ignores its response.
     pub fn acquire_in_background(self: &Arc<Self>, request: Acquire) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {
@@ -156,7 +160,8 @@ impl Handle {
     }
 
     /// Releases, in the background, the locks whose requests had these sequence numbers. A range
-    /// that starts at zero means that the transaction has ended.
+    /// that starts at zero means that the transaction has ended. No commit made under these locks
+    /// has a timestamp above `horizon`.
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {
@@ -173,8 +178,8 @@ impl Handle {
         });
     }
 
-    /// Runs `work` after the earlier background requests. Work that needs no RPC and no wait
-    /// completes before this function returns.
+    /// Runs `work` in the background, after this session's earlier background requests. Work that
+    /// needs no RPC and no wait completes before this function returns.
     fn run_in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut background = self.background.lock();
         let previous = background.take();

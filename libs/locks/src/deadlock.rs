@@ -58,9 +58,9 @@ pub fn check(
     overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
 }
 
-/// The member of the cycle whose deadlock check would detect it, and the time of that check. That
-/// is the first check after the cycle formed or, if all checks were due before it formed, the
-/// earliest one.
+/// Finds the member of the wait cycle whose deadlock check would detect the cycle, and the time of
+/// that check. This is the first check that is due after the cycle formed. If all checks were due
+/// before it formed, it is the earliest check.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;
@@ -77,9 +77,9 @@ fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
     (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
 }
 
-/// Finds the process to move ahead in its queue in order to break `cycle`. It is the last member
-/// that waits for the next member only because it is queued behind it. The cycle is taken to start
-/// at the member that `first_to_check` returns.
+/// Finds the process to move ahead in its lock queue in order to break the deadlock `cycle`. A
+/// candidate is a process that waits for the next one in the cycle only because it is queued behind
+/// it. The last candidate is chosen, counting from the process that `first_to_check` returns.
 fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
     let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
     if !cycle.iter().any(is_due) {
@@ -104,8 +104,8 @@ pub fn shortest_cycle<O: Copy + Ord, B: IntoIterator<Item = O>>(
     shortest_path(start, start, blockers)
 }
 
-/// The shortest chain of waits from `from` to `to`. It begins with `from`, and ends with the owner
-/// that waits for `to`.
+/// The shortest path from `from` to `to` in the wait-for graph. It begins with `from`, and ends
+/// with the waiter that waits directly for `to`.
 pub(crate) fn shortest_path<O: Copy + Ord, B: IntoIterator<Item = O>>(
     from: O,
     to: O,

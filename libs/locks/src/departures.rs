@@ -1,8 +1,8 @@
 //! Tracks *departed* shards: those whose row locks this node has handed to the next leader.
 //!
 //! Once a shard's locks are copied, this node rejects lock requests for its keys. It still applies
-//! releases, because the transfer may fail. It also forwards them to the next leader, because their
-//! sender may not know of the transfer yet.
+//! lock releases, because the leader transfer may fail. It also forwards the releases to the next
+//! leader, because their sender may not know of the transfer yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::message::Owner;
 struct Departure {
     map: ShardMap,
     to: u32,
-    /// The owners whose locks were copied to node `to` and may still be held there, each with its
-    /// highest sequence number.
+    /// The sessions whose row locks were copied to node `to` in a leader transfer and may still be
+    /// held there, each with the sequence number of its latest lock request.
     owners: BTreeMap<Owner, u64>,
-    /// This node has stopped leading the shard.
+    /// Whether this node has stopped leading the shard, which completes the handover of its locks.
     is_complete: bool,
 }
 

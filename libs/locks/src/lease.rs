@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
-/// One owner's lease on `value`.
+/// One owner's lease, with the value that the caller stores with it.
 #[derive(Clone, Debug, Default)]
 pub struct Lease<T, V> {
     /// The last instant at which the lease is valid.
@@ -22,7 +22,7 @@ impl<T: Copy + Ord, V> Lease<T, V> {
 }
 
 /// A set of leases, at most one for each owner. An expired lease stays until it is removed, so that
-/// the caller can first release or fence what the lease covered.
+/// the caller can first release what the lease protected, or shut its owner out.
 #[derive(Clone, Debug)]
 pub struct Leases<O, T, V>(HashMap<O, Lease<T, V>>);
 
@@ -33,7 +33,7 @@ impl<O, T, V> Default for Leases<O, T, V> {
 }
 
 impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
-    /// Starts or renews the owner's lease, and returns its value.
+    /// Starts or renews `owner`'s lease, and returns the value stored with the lease.
     pub fn grant(&mut self, owner: O, until: T) -> &mut V {
         let lease = self.0.entry(owner).or_default();
         lease.until = until;
@@ -45,12 +45,12 @@ impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
         self.0.get_mut(&owner).map(|lease| lease.until = until).is_some()
     }
 
-    /// The value of the owner's lease, expired or not.
+    /// The value stored with `owner`'s lease, even if the lease has expired.
     pub fn get(&self, owner: O) -> Option<&V> {
         self.0.get(&owner).map(|lease| &lease.value)
     }
 
-    /// The value of the owner's lease, unless it has expired.
+    /// The value stored with `owner`'s lease, unless the lease has expired.
     pub fn get_valid(&self, owner: O, now: T) -> Option<&V> {
         self.0.get(&owner).filter(|lease| !lease.is_expired(now)).map(|lease| &lease.value)
     }
@@ -59,8 +59,8 @@ impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
         self.0.get_mut(&owner).map(|lease| &mut lease.value)
     }
 
-    /// Returns the value of the owner's lease. An owner without a lease first gets a new one that
-    /// has already expired.
+    /// Returns the value stored with `owner`'s lease. If `owner` has no lease, an already expired
+    /// one is created first.
     pub(crate) fn get_or_insert(&mut self, owner: O) -> &mut V {
         &mut self.0.entry(owner).or_default().value
     }

@@ -1,8 +1,8 @@
 //! The holders and the wait queue of one lock, and the rule for granting it.
 //!
-//! A request waits for the conflicting holders. As in PostgreSQL, a request in a table mode also
-//! waits for the conflicting waiters that came first, unless its owner already holds the lock in
-//! some mode. A request in a row mode ignores waiters.
+//! A request waits for the holders whose modes conflict with it. As in PostgreSQL, a table lock
+//! request also waits for the conflicting waiters that came first, unless its session already holds
+//! the lock in some mode. A row lock request ignores other waiters.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;

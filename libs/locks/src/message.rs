@@ -19,7 +19,7 @@ pub struct Owner {
     pub database: u32,
 }
 
-/// The policy for a key that another owner has locked.
+/// What a lock request does if another session has locked a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wait {
     /// Do not wait: fail with [`Status::Busy`] if the lock is taken.
@@ -35,13 +35,13 @@ pub enum Wait {
     Optional,
 }
 
-/// A request to lock `keys`, in order. Repeating the request is harmless and keeps the owner's
+/// A request to lock `keys`, in order. Repeating the request is harmless and keeps the session's
 /// place in a wait queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acquire {
     pub owner: Owner,
-    /// Increases with each request of the owner. A release selects locks by a range of these
-    /// numbers.
+    /// Numbers the lock requests of one session, in increasing order. A release selects locks by a
+    /// range of these numbers.
     pub sequence: u64,
     pub mode: Mode,
     pub keys: Vec<Bytes>,
@@ -56,8 +56,8 @@ pub struct Acquire {
 pub struct Grant {
     /// How many keys, counted from the start of the request, were granted or skipped.
     pub granted: usize,
-    /// An upper bound on the commit timestamps of the earlier holders of these keys, as far as this
-    /// lock table knows them. A read at this timestamp sees their writes.
+    /// No earlier holder of these keys that this lock table knows of has committed above this
+    /// timestamp. A read at this timestamp therefore sees their writes.
     pub horizon: Timestamp,
     pub status: Status,
 }
@@ -83,16 +83,16 @@ impl Grant {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Acquire(Acquire),
-    /// Releases the owner's locks, and cancels its wait, if their sequence numbers are in
-    /// `sequences`. `horizon` is an upper bound on the timestamp of any commit made under these
-    /// locks.
+    /// Releases the locks that session `owner` took with the requests numbered in `sequences`, and
+    /// cancels a waiting request in that range. No commit made under these locks has a timestamp
+    /// above `horizon`.
     Release {
         owner: Owner,
         sequences: Range<u64>,
         horizon: Timestamp,
     },
     Renew(Vec<Owner>),
-    /// Lists all waits and, if asked, the granted table locks.
+    /// Lists all waiting lock requests and, if `with_tables` is set, the granted table locks.
     List {
         with_tables: bool,
     },
@@ -101,8 +101,8 @@ pub enum Request {
         shard: ShardId,
         rows: RowLocks,
     },
-    /// A lock release that the shard's previous leader received and forwards to its successor. It
-    /// is sent only after an `Import`.
+    /// A lock release that the shard's previous leader received and forwards to the new leader. It
+    /// is sent only after the shard's locks were moved with an `Import` request.
     Forwarded {
         owner: Owner,
         sequences: Range<u64>,
@@ -116,8 +116,8 @@ pub enum Response {
     Grant(Grant),
     Done,
     Entries(Vec<Entry>),
-    /// Nothing was done, because the locks of a key were handed to the next leader. Sent only after
-    /// an `Import`.
+    /// Nothing was done, because this node has handed the locks of a requested key to the shard's
+    /// next leader. This response occurs only after locks were moved with an `Import` request.
     Moved,
 }
 
@@ -139,6 +139,7 @@ pub struct Waiting {
     pub is_optional: bool,
     /// Process ids of the conflicting holders.
     pub holders: Vec<i32>,
-    /// Process ids of the conflicting waiters that come first.
+    /// The process ids of the sessions that are ahead in the lock's queue and request a conflicting
+    /// mode.
     pub ahead: Vec<i32>,
 }

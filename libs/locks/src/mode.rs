@@ -6,14 +6,15 @@ use serde::{Deserialize, Serialize};
 /// PostgreSQL waits for uncommitted index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
-    /// Waits until no transaction is inserting or deleting the key. A lock in this mode is only
-    /// waited for, and never held.
+    /// Waits until no transaction is inserting or deleting the key. A request in this mode only
+    /// waits: it takes no lock once the wait is over.
     Probe,
     KeyShare,
     Share,
     NoKeyUpdate,
     Update,
-    /// Inserts or deletes the key, or changes a unique key of its row.
+    /// The lock of a transaction that inserts or deletes the key, or changes a unique key of its
+    /// row.
     KeyWrite,
     AccessShare,
     RowShare,

@@ -1,8 +1,8 @@
 //! Sends lock requests to the nodes whose lock tables are responsible for the keys.
 //!
-//! Every statement takes weak table locks, so a weak lock is taken only on the session's own node.
-//! A strong table lock is taken on all nodes in the order of their ids, skipping nodes that do not
-//! answer.
+//! Every statement takes weak table locks (modes that never conflict with each other), so these are
+//! taken only on the session's own node. A table lock in any other mode is taken on all nodes in
+//! the order of their ids, skipping nodes that do not answer.
 
 mod handover;
 #[cfg(test)]
@@ -31,8 +31,8 @@ use crate::server::Server;
 const LEADER_POLL: Duration = Duration::from_millis(10);
 const LEADER_POLLS: u32 = 100;
 
-/// A node's view of the cluster. While the node cannot reach other lock tables, the methods report
-/// it as the only node.
+/// What the lock router needs to know about the cluster. While this node cannot reach the lock
+/// tables of other nodes, the methods report it as the only node.
 pub trait Network: Send + Sync {
     fn own_node(&self) -> u32;
 
@@ -54,8 +54,9 @@ pub enum Target {
     /// responsible for its keys, and any other request to all nodes.
     Cluster,
     Node(u32),
-    /// The request goes to `node`, which was earlier asked for row locks, and also to the current
-    /// leaders of those locks' shards. `shards` is a bit set in which shard `n` is bit `n % 64`.
+    /// The request goes to `node`, which the session earlier asked for row locks, and also to the
+    /// current leaders of those locks' shards. `shards` is a bit set in which shard `n` is bit `n %
+    /// 64`.
     Leader {
         node: u32,
         shards: u64,
@@ -67,8 +68,8 @@ fn bit(shard: ShardId) -> u64 {
 }
 
 impl Target {
-    /// Extends this target to cover `other` too, if both are for the same node. Returns whether it
-    /// now covers `other`.
+    /// Merges the destination `other` into this one, if both name the same node. Returns whether a
+    /// request to this destination now also reaches everything that `other` does.
     pub(crate) fn absorb(&mut self, other: Target) -> bool {
         match (self, other) {
             (Target::Leader { node, shards }, Target::Leader { node: same, shards: more })
@@ -97,7 +98,8 @@ pub trait Router: Send + Sync {
 pub struct NodeRouter {
     server: Arc<Server>,
     network: Box<dyn Network>,
-    /// For each shard that was handed over, a channel that closes when its locks have been sent.
+    /// For each shard whose row locks this node has handed to the next leader, a channel that
+    /// closes when the locks have been sent.
     copies: Mutex<BTreeMap<ShardId, watch::Receiver<()>>>,
 }
 
@@ -152,7 +154,8 @@ impl NodeRouter {
         }
     }
 
-    /// The leaders of these shards; all nodes if one of them has no leader.
+    /// The leaders of the shards in the bit set `shards`; all nodes if one of these shards has no
+    /// leader.
     fn leaders(&self, shards: u64) -> SmallVec<[u32; 4]> {
         let mut nodes = SmallVec::new();
         for shard in self.network.shards().shards().filter(|shard| shards & bit(*shard) != 0) {
@@ -205,7 +208,8 @@ impl NodeRouter {
             targets.push(Target::Node(node));
             return self.ask(node, request).await.unwrap_or(Grant::UNAVAILABLE);
         }
-        // Retry here during a leader transfer, because some senders never repeat a failed request.
+        // Retry here while a shard changes its leader, because some callers never repeat a failed
+        // lock request.
         for _ in 0..LEADER_POLLS {
             match self.acquire_rows(&request, targets).await {
                 Some(grant) => return grant,

@@ -1,4 +1,5 @@
-//! Serves one node's lock table: holds requests while they wait, and expires leases.
+//! Serves one node's lock table. It delays the reply to a request while that request waits for a
+//! lock, and it expires leases.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -21,8 +22,9 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// must repeat the request.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
-/// The maximum size of the locks copied for one shard, measured in the same way as
-/// [`MAXIMUM_BYTES`]. It is large enough for the most locks that one transaction can hold.
+/// The maximum size of the row locks that a leader transfer copies to a shard's next leader,
+/// measured in the same way as [`MAXIMUM_BYTES`]. It is large enough for all the locks that one
+/// transaction may hold.
 const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
 pub struct Server(Mutex<State>);
@@ -48,8 +50,8 @@ impl State {
     fn wake(&mut self) {
         for owner in self.table.take_woken() {
             if let Some((_, waker)) = self.wakers.remove(&owner) {
-                // The send fails if the request was abandoned. The lock is then freed when its
-                // owner releases it or its lease expires.
+                // The send fails if the waiting request was abandoned. A lock that was granted to
+                // it is then freed when its session releases it or its lease expires.
                 let _ = waker.send(());
             }
         }
@@ -95,9 +97,9 @@ impl Server {
         owners.into_iter().for_each(|owner| state.table.renew(owner));
     }
 
-    /// Releases the owner's locks with these sequence numbers. Returns the shards, each with its
-    /// next leader, to which such locks may have been handed over, so that the caller can forward
-    /// the release.
+    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. Some
+    /// of these locks may have been handed to a shard's next leader. Returns those shards, each
+    /// with its next leader, so that the caller can forward the release.
     pub(crate) fn release(
         &self,
         owner: Owner,
@@ -114,8 +116,9 @@ impl Server {
         successors
     }
 
-    /// Acquires locks, waiting for at most one key, so that the requester sees each step of
-    /// progress. Returns `None` if the locks of a key's shard were handed to the next leader.
+    /// Acquires the requested locks. It waits for at most one key and then replies, so that the
+    /// requester sees each step of progress. Returns `None` if the locks of a key's shard were
+    /// handed to the shard's next leader.
     pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();

@@ -89,7 +89,8 @@ pub struct CancelKey {
     pub secret: Vec<u8>,
 }
 
-/// The discriminants are the status bytes of ReadyForQuery.
+/// The session's transaction status. Each variant's value is its status byte in the ReadyForQuery
+/// message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum TransactionStatus {

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn startup_carries_the_requested_version() {
+    fn startup_message_carries_the_requested_protocol_version() {
         let packet = startup(PROTOCOL_3_2, &[("user", "a")]).expect("valid parameters");
         assert_eq!(packet, untyped(PROTOCOL_3_2, b"user\0a\0\0"));
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn bind_distinguishes_null_from_empty() {
+    fn bind_message_distinguishes_null_from_empty_parameter() {
         let bytes = bind("", "", &[], &[None, Some(b"")], &[BINARY_FORMAT]).expect("valid values");
         assert_eq!(bytes, message(b'B', b"\0\0\0\0\0\x02\xff\xff\xff\xff\0\0\0\0\0\x01\0\x01"));
     }

@@ -76,7 +76,7 @@ enum Expected {
 pub(crate) enum Step {
     Send(Vec<u8>),
     Receive,
-    /// The session is ready. Carries the notices of its start.
+    /// The session is ready for queries. Holds the notices that the server sent during login.
     Done(Vec<Diagnostic>),
 }
 

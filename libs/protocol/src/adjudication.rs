@@ -21,9 +21,9 @@ use crate::transaction::{
 pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;
 
-    /// Commits like [`Commit::commit`], and names the session whose client awaits the outcome. An
-    /// implementation that forwards commits for another process may have to reply to that client
-    /// itself.
+    /// Commits like [`Commit::commit`], and also passes the session whose client awaits the
+    /// outcome. An implementation that forwards commits for another process needs it, because it
+    /// may have to reply to that client itself.
     fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
         self.commit(request)
     }
@@ -56,9 +56,9 @@ pub enum CloseTimestampError {
 
 /// Asks adjudicators to close timestamps.
 ///
-/// Contract: the result has `up_to >= at_least`. It is immediate if `at_least` is under the ceiling
-/// and no commit at or below it is in flight; otherwise it takes one append. Dropping the future
-/// does not withdraw the request.
+/// Contract: the result has `up_to >= at_least`. The answer is immediate if `at_least` is under the
+/// adjudicator's ceiling and no commit at or below it is in flight; otherwise it takes one journal
+/// append. Dropping the future does not withdraw the request.
 pub trait TimestampCloser: Send + Sync {
     fn close_timestamp(
         &self,
@@ -78,7 +78,8 @@ pub struct PushedClosedTimestamp {
     pub in_flight_up_to: Timestamp,
 }
 
-/// Receives pushed closed timestamps, in any order.
+/// Receives the closed timestamps that adjudicators send without being asked. They may arrive in
+/// any order.
 pub trait ClosedTimestampSink: Send + Sync {
     fn push(&self, closed: Vec<PushedClosedTimestamp>);
 }

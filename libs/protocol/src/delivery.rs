@@ -8,7 +8,7 @@ use crate::journal::{BoxFuture, JournalEntry, Position};
 use crate::time::Timestamp;
 use crate::transaction::DecidedTransaction;
 
-/// A reference to one transaction in a shared journal entry.
+/// A reference to one transaction in a journal entry. The entry is shared rather than copied.
 #[derive(Clone, Debug)]
 pub struct DeliveredTransaction {
     pub journal: JournalId,
@@ -55,7 +55,7 @@ pub struct Delivery {
     pub positions: Vec<(JournalId, Position)>,
 }
 
-/// Why a subscriber did not apply a delivery.
+/// Why a receiver of the crossbar's output, such as storage, did not apply a batch of transactions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// A transient failure, such as a full disk. The crossbar offers the same delivery again.
@@ -86,7 +86,8 @@ pub enum WatermarkError {
     Stopped { reason: String },
 }
 
-/// Advances the watermark on demand.
+/// Lets a reader wait for the watermark, and makes the watermark advance as far as the reader
+/// needs.
 pub trait WatermarkWait: Send + Sync {
     /// Resolves when every subscriber has applied all commits up to `tau`. Dropping the future
     /// cancels the wait.

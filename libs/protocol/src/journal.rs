@@ -57,9 +57,9 @@ pub trait Journal: Send + Sync {
 
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
-    /// Waits until this node is the leader, and all entries of earlier terms have been delivered or
-    /// are delayed only by the sink's back-pressure. The adjudicator derives its floor (the oldest
-    /// snapshot that it accepts) from the result.
+    /// Waits until this node is the leader, and all entries of earlier terms have been delivered to
+    /// the crossbar or are delayed only by its back-pressure. The adjudicator derives its floor
+    /// (the oldest snapshot that it accepts) from the result.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
 
@@ -67,11 +67,11 @@ pub trait Journal: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
     pub term: u64,
-    /// No timestamp above this was ever closed.
+    /// The journal's ceiling: no timestamp above this one was ever closed.
     pub ceiling: Timestamp,
     /// No transaction was ever committed in this journal with a timestamp above this one.
     pub last_commit: Timestamp,
-    /// The position of the last entry from before this term.
+    /// The position of the last journal entry from before this Raft term.
     pub position: Position,
 }
 
@@ -80,9 +80,9 @@ pub struct Leadership {
 pub trait JournalSink: Send + Sync {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>);
 
-    /// Returns a future if the sink has buffered too many of this journal's entries. The future
-    /// resolves when the sink has room again; until then, committed entries stay in the log.
-    /// Appends and elections do not wait for the sink.
+    /// Applies back-pressure: returns a future if this receiver has buffered too many of
+    /// `journal`'s entries. The future resolves when there is room again; until then, committed
+    /// entries stay in the log. Appends and elections do not wait for the receiver.
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
         let _ = journal;
         None

@@ -17,19 +17,22 @@ pub const MAXIMUM_ENCODED_KEY_BYTES: usize = 65_534;
 pub const PRIMARY_INDEX: u16 = 1;
 /// Ids below this are system tables, such as [`DESCRIPTOR_TABLE`].
 pub const FIRST_USER_TABLE: u32 = 1_000;
-/// Table ids from this one on are temporary tables, which belong to one session and have no stored
-/// descriptor. The upper half of such an id identifies the node incarnation that allocated it, so
-/// that the table's rows can be found after that node crashes.
+/// Table ids from this value upwards are temporary tables, which belong to one session and have no
+/// stored descriptor. The upper half of such an id identifies the node process that allocated it,
+/// so that the table's rows can be found after that process crashes.
 pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
-/// Ids from this on are tables with a home region. That region's shard owns all keys of the table.
-/// The region is encoded in the [`HOME_BITS`] above the id's lower 24 bits, so changing a table's
-/// home region rewrites the table under a new id.
+/// Table ids from this value upwards belong to tables that are assigned to one region, their home
+/// region. That region's shard owns all keys of such a table. The region is encoded in the
+/// [`HOME_BITS`] above the id's lower 24 bits, so changing a table's home region rewrites the table
+/// under a new id.
 pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
-/// Ids from this up to [`FIRST_HOMED_TABLE`] are tables that are sharded by their whole keys; see
+/// Tables with ids from this value up to [`FIRST_HOMED_TABLE`] assign each key to a shard by
+/// hashing all but its last 12 bits. Tables with lower ids hash only a key's leading bits; see
 /// [`ShardMap`].
 pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 const NUMBER_BITS: u32 = 24;
-/// The number of bits of a table id that hold its home region. This allows 64 home regions.
+/// The number of bits of a table id that identify the region to which the table is assigned (its
+/// home region). This allows 64 such regions.
 pub const HOME_BITS: u32 = 6;
 
 /// The prefix that starts every key of `index` of `table`.
@@ -40,8 +43,9 @@ pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
     prefix
 }
 
-/// Writing a value to this key deletes the rows of earlier commits whose keys start with `rows`,
-/// the prefix of a table or an index. Since cluster version 2.
+/// Returns the key of a range tombstone. A commit that writes a value to this key deletes all
+/// previously committed rows whose keys start with `rows`, the prefix of a table or an index.
+/// Requires cluster version 2.
 pub fn range_deletion_key(rows: &[u8]) -> Vec<u8> {
     [&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX)[..], rows].concat()
 }
@@ -62,15 +66,16 @@ pub fn is_temporary(key: &[u8]) -> bool {
     table_of(key).is_some_and(|table| table.0 >= FIRST_TEMPORARY_TABLE)
 }
 
-/// The id of a table in a home region; `None` if `home` or `number` is out of range.
+/// Builds the id of table `number` among the tables that are assigned to the region with index
+/// `home`; `None` if either is out of range.
 pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     let fits = home < 1 << HOME_BITS && number < 1 << NUMBER_BITS;
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// The id for table `number` in the id range of tables that are sharded by all but the last 12 bits
-/// of each key, rather than by its leading bits. A number that is too large for that range is used
-/// as the id unchanged.
+/// Builds a table id from `number`, at or above [`FIRST_SPREAD_TABLE`]. Such an id makes the
+/// table's keys spread over the shards: all but the last 12 bits of each key are hashed, not only
+/// its leading bits. A `number` that is already that high is used as the id unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -79,13 +84,14 @@ fn is_spread(table: TableId) -> bool {
     (FIRST_SPREAD_TABLE..FIRST_HOMED_TABLE).contains(&table.0)
 }
 
-/// The home region of a table, if it has one.
+/// The index of the region that a table is assigned to (its home region), if there is one.
 pub fn home_of(table: TableId) -> Option<u32> {
     let has_home = (FIRST_HOMED_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0);
     has_home.then_some(table.0 >> NUMBER_BITS & ((1 << HOME_BITS) - 1))
 }
 
-/// An id with the same home region and sharding as `table`, for a table rewrite.
+/// Builds the id for a rewritten copy of `table` from the new table number `number`. The new id
+/// keeps the table's region and the way in which its keys are hashed to shards.
 pub fn renumbered(table: TableId, number: u32) -> Option<TableId> {
     match home_of(table) {
         Some(home) => homed_table(home, number),
@@ -119,18 +125,19 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// region's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardMap {
-    /// The number of shards to which stripes are hashed. The shards of home regions are not
-    /// included.
+    /// The number of shards among which keys are distributed by hash. It excludes the `homes`
+    /// additional shards, each of which holds the tables of one region.
     shards: u32,
     homes: u32,
 }
 
-/// The leading bits of the encoded columns that identify a stripe. An encoded integer is one tag
-/// byte and eight bytes, so the stripe ends 12 bits before the end of an 8-byte integer.
+/// The number of leading bits of a key's encoded columns that identify its stripe, the block of
+/// adjacent keys that is hashed to one shard. An encoded integer is one tag byte and eight bytes,
+/// so these bits include all but its lowest 12.
 pub const STRIPE_BITS: u32 = 60;
 
-/// A hash that is equal for all keys of a stripe. It decides where data is stored, so it must never
-/// change.
+/// The hash by which a key is assigned to a shard. It is the same for all keys of a stripe, a block
+/// of adjacent keys. It decides where data is stored, so it must never change.
 pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
     if is_spread(table) {
         return whole_key_hash(key);
@@ -173,7 +180,7 @@ impl ShardMap {
         ShardMap { shards, homes: 0 }
     }
 
-    /// Adds one shard for each of `homes` home regions.
+    /// Adds `homes` shards, one for each region to which tables can be assigned (a home region).
     pub fn with_homes(self, homes: u32) -> ShardMap {
         ShardMap { homes, ..self }
     }
@@ -186,7 +193,8 @@ impl ShardMap {
         (0..self.shard_count()).map(ShardId)
     }
 
-    /// The home region that `shard` serves, if any.
+    /// The index of the region whose tables `shard` holds; `None` for a shard whose keys are
+    /// assigned by hash.
     pub fn home_of_shard(&self, shard: ShardId) -> Option<u32> {
         shard.0.checked_sub(self.shards)
     }
@@ -205,9 +213,10 @@ impl ShardMap {
         ShardId(((stripe_hash(table, key) >> 32) as u32) % self.shards)
     }
 
-    /// The shards that may own a key in `start..end`. A range within one stripe, or within a table
-    /// with a home region, has one shard. Any other range involves all shards that its stripes can
-    /// hash to.
+    /// The shards that may own a key in `start..end`. Keys are hashed to shards in blocks of
+    /// adjacent keys, called stripes. A range within one stripe, or within a table that is assigned
+    /// to one region, has one shard. Any other range involves all shards that its stripes can hash
+    /// to.
     pub fn shards_of_range(&self, start: &[u8], end: &[u8]) -> Vec<ShardId> {
         let table = table_of(start).filter(|table| table_of(end) == Some(*table));
         if self.homes > 0
@@ -246,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn stripes_are_contiguous_and_spread_over_all_shards() {
+    fn blocks_of_adjacent_integer_keys_share_a_shard_and_spread_over_all_shards() {
         let map = ShardMap::new(4);
         let mut used = std::collections::BTreeSet::new();
         for value in 0..100_000i64 {
@@ -270,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_with_a_home_region_use_its_shard_and_other_keys_keep_theirs() {
+    fn table_assigned_to_a_region_uses_that_regions_shard_without_moving_other_keys() {
         let (plain, map) = (ShardMap::new(4), ShardMap::new(4).with_homes(3));
         assert_eq!((map.shard_count(), map.home_of_shard(ShardId(3))), (7, None));
         for home in 0..3 {

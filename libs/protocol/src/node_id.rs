@@ -4,13 +4,15 @@
 //! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
 //! Successor ids need cluster version 3.
 
-/// The difference between a node id and its successor id. Every original node id is below this.
+/// A node that replaces another gets that node's id plus this number. The id of a node that
+/// replaces none is below this number.
 const SUCCESSOR_STEP: u32 = 1_000_000;
 /// The largest node id. SQL shows node ids as `integer`, so they must fit into an `i32`.
 const LARGEST_ID: u32 = i32::MAX.cast_unsigned();
 
-/// The node's original id, without the multiple of a million that a successor id adds. The node's
-/// certificate names this id.
+/// The id under which the node first joined. A node that rejoins after losing its data adds a
+/// million to its id each time, and this function removes those additions. The node's certificate
+/// names the original id.
 pub fn original(node: u32) -> u32 {
     match node % SUCCESSOR_STEP {
         0 => node,
@@ -22,7 +24,8 @@ pub fn is_successor(node: u32) -> bool {
     original(node) != node
 }
 
-/// The next successor id of `node`, which uses the same certificate; `None` if there are no more.
+/// The id under which `node` rejoins after it has lost its data. The new id uses the same
+/// certificate. Returns `None` if no such ids are left.
 pub fn successor(node: u32) -> Option<u32> {
     let next = node.checked_add(SUCCESSOR_STEP)?;
     (next <= LARGEST_ID && original(next) == original(node)).then_some(next)

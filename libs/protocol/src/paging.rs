@@ -18,10 +18,11 @@ use crate::time::Timestamp;
 
 /// A page ends when it has this many bytes. Its last row may exceed the limit.
 pub const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 32..=2_048);
-/// The number of rows that a page reads first, in order to estimate the average row size.
+/// The number of rows that are read first when a page is filled, in order to estimate the average
+/// row size.
 const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
-/// Rows requested for the first page. Each later request asks for four times as many. Large rows
-/// end a page earlier.
+/// The number of rows requested for the first page of a scan. Each later request asks for four
+/// times as many. A page has fewer rows if the rows are large.
 const FIRST_ROWS: Threshold = Threshold::new(64, 1..=4);
 const MAXIMUM_ROWS: Threshold = Threshold::new(16_384, 4..=64);
 /// `ScanCursor::visit` returns after examining this many rows, whether or not they pass the filter.
@@ -45,7 +46,8 @@ impl From<ReadError> for RemoteReadError {
             ReadError::Corrupt(what) => RemoteReadError::Corrupt(what),
             ReadError::Unreachable(why) => RemoteReadError::Unreachable(why),
             ReadError::Engine(what) => RemoteReadError::Engine(what),
-            // Filters run on the client, so a server does not expect this error.
+            // Filters run on the node that requests the rows, so the node that serves them does not
+            // expect this error.
             ReadError::Filter(error) => RemoteReadError::Engine(error.to_string()),
         }
     }
@@ -71,7 +73,8 @@ pub struct Page {
     pub rows: Bytes,
 }
 
-/// The rows of a page, at least one unless the range is exhausted.
+/// One page of a scan's rows. It has at least one row, unless no rows are left in the scanned
+/// range.
 #[derive(Debug)]
 pub struct Rows {
     pub more: bool,
@@ -92,8 +95,8 @@ impl Page {
         while more && taken < rows && bytes.len() < PAGE_BYTES.get() {
             let mut is_cut = false;
             let visited = cursor.visit(step.min(rows - taken), &mut |key, value| {
-                // Check the page size for every row: the number of rows requested was estimated
-                // from earlier rows, and these may be much larger.
+                // Check the page size for every row. The number of rows requested was estimated
+                // from the size of earlier rows, and the current rows may be much larger.
                 is_cut = bytes.len() >= PAGE_BYTES.get();
                 if !is_cut {
                     taken += 1;
@@ -137,8 +140,8 @@ pub trait PageSource: Send + Sized + 'static {
     /// Fetches about `rows` rows from the start of `rest`, the unread part of the range.
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
 
-    /// Ascending keys that split the range into at most `parts` parts; empty if it should not be
-    /// split.
+    /// Returns ascending keys that split the unread range `rest` into at most `parts` parts.
+    /// Returns no keys if the range should not be split.
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError>;
 
     /// Returns another source for the same rows, so that another part of a split scan can be read
@@ -146,7 +149,7 @@ pub trait PageSource: Send + Sized + 'static {
     fn duplicate(&self) -> Self;
 }
 
-/// A scan cursor over pages.
+/// A scan cursor that fetches its rows from `source` one page at a time.
 pub struct PagedCursor<S> {
     source: S,
     /// The range that is not read yet.
@@ -186,7 +189,8 @@ impl<S: PageSource> PagedCursor<S> {
         Ok(())
     }
 
-    /// The next row, before filtering. It shares the page's buffer.
+    /// Returns the next row, without applying the scan's filter. The row shares the page's buffer
+    /// instead of being copied.
     fn next_row(&mut self) -> Result<Option<StoredRow>, ReadError> {
         if self.is_exhausted() {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! The reasons for refusing a commit, and their wire format.
 //!
-//! Released nodes send some reasons as the text of `Unavailable`. The `Serialize` and `Deserialize`
-//! implementations here are the only code that converts between those texts and the variants.
+//! For compatibility with earlier releases, some reasons are sent as a fixed text inside
+//! `Unavailable`. The `Serialize` and `Deserialize` implementations here are the only code that
+//! converts between those texts and the variants.
 
 use std::fmt;
 
@@ -24,8 +25,8 @@ pub enum Refusal {
     /// Another transaction, which is still undecided, has fenced the key, and this transaction is
     /// not allowed to wait for it: 40001 (OC000).
     Fenced { table: TableId, key: Bytes, holder: TransactionId },
-    /// The participating shards' votes expired before the deciding shard could commit: 40001
-    /// (OC000).
+    /// The transaction was not committed in time, usually because the other shards' votes expired
+    /// before the deciding shard could commit: 40001 (OC000).
     Expired,
     /// The commit cannot be processed now. The request had no effect, and the caller may retry.
     Unavailable { reason: Unavailability },

@@ -32,17 +32,17 @@ pub enum ServiceId {
     RemoteRead = 12,
     /// A storage snapshot that can continue after a broken connection.
     ResumableSnapshot = 13,
-    /// A shard's conflict history, in a planned leader transfer.
+    /// Sends a shard's conflict history to its next leader in a planned leader transfer.
     Handover = 17,
     /// Drains or undrains a node on its behalf, when that node cannot commit the change itself.
     Drain = 19,
     /// Clock samples, for cluster time.
     Clock = 20,
-    /// Upgrade finalization.
+    /// The requests by which nodes raise the cluster version at the end of an upgrade.
     ClusterVersion = 21,
     /// Backup status reports.
     Backup = 22,
-    /// Replication reports within one cluster.
+    /// The reports on standby replication that the nodes of one cluster send to each other.
     ReplicationReport = 23,
     /// Requests between the query processors of different nodes.
     SqlPeer = 30,

@@ -45,8 +45,8 @@ pub trait RowFilter: Send + Sync {
     /// Decides whether to drop the row, keep it, or replace its value with a projection.
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>>;
 
-    /// Necessary conditions for a row to pass the filter. Unlike the filter, they can be sent to
-    /// another node.
+    /// Simple column comparisons that every row which passes the filter also passes. Unlike the
+    /// filter itself, they can be sent to another node.
     fn column_tests(&self) -> Vec<ColumnTest> {
         Vec::new()
     }
@@ -80,7 +80,7 @@ pub enum Filtered {
     Replace(Bytes),
 }
 
-/// One range to read.
+/// A request to scan one key range at a snapshot.
 #[derive(Clone)]
 pub struct ScanRequest {
     /// The start of the key range, inclusive.
@@ -104,7 +104,7 @@ pub enum Direction {
 /// A callback that borrows the key and value of each scanned row.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Box<dyn Error + Send + Sync>>;
 
-/// The progress of one [`ScanCursor::visit`].
+/// What one call of [`ScanCursor::visit`] has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Visited {
     /// Whether the scanned range may have more rows.
@@ -119,9 +119,9 @@ pub trait ScanCursor: Send {
     /// it has appended rows.
     fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError>;
 
-    /// As [`ScanCursor::next_batch`], but lends each row to `visitor` without copying it. It also
-    /// returns early after many rows that the filter drops. The visitor's errors become
-    /// [`ReadError::Filter`].
+    /// Reads rows like [`ScanCursor::next_batch`], but passes each one to `visitor` by reference
+    /// instead of copying it. It also returns early if the filter has dropped many rows. The
+    /// visitor's errors become [`ReadError::Filter`].
     fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
         let mut rows = Vec::new();
         let more = self.next_batch(&mut rows, limit)?;
@@ -147,11 +147,11 @@ pub struct Changed {
     pub is_repeated: bool,
 }
 
-/// Keys compared per request when the rows are remote.
+/// The number of keys that one request compares when the rows are stored on another node.
 const COMPARED_KEYS: Threshold = Threshold::new(128, 1..=8);
 
-/// [`ReadStorage::changed_keys`] for storage that can only return values. It misses a change that
-/// was undone.
+/// Implements [`ReadStorage::changed_keys`] by comparing each key's values at the two timestamps,
+/// for storage that cannot list versions. It misses a change that was undone in between.
 pub fn compare_values<S: ReadStorage + ?Sized>(
     storage: &S,
     keys: &[Bytes],
@@ -173,7 +173,8 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
     Ok(changed)
 }
 
-/// Reads at a timestamp. Properties I1 and I2 of `docs/internals/properties.md` depend on it.
+/// Reads rows as of a timestamp. The isolation guarantees I1 and I2 of
+/// `docs/internals/properties.md` depend on it.
 pub trait ReadStorage: Send + Sync {
     /// All commits up to this timestamp are applied, and no new commit will be at or below it.
     fn watermark(&self) -> Timestamp;
@@ -200,16 +201,16 @@ pub trait ReadStorage: Send + Sync {
         self.watermark()
     }
 
-    /// An upper bound on the commit timestamp of the last applied change to the state of a large
-    /// transaction (the primary index of [`crate::key::STAGED_TABLE`]). It is updated before the
-    /// watermark passes that commit.
+    /// An upper bound on the timestamp of the last applied commit that changed the state of any
+    /// large transaction. Those states are the rows of [`crate::key::STAGED_TABLE`]. The bound is
+    /// updated before the watermark passes that commit.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
     }
 
-    /// An upper bound on the commit timestamp of the last applied write to the lock log
-    /// ([`crate::key::SystemIndex::LockLog`]). It is updated before the watermark passes that
-    /// commit.
+    /// An upper bound on the timestamp of the last applied commit that wrote to
+    /// [`crate::key::SystemIndex::LockLog`], the record of the locks that recent commits held. The
+    /// bound is updated before the watermark passes that commit.
     fn locks_logged_at(&self) -> Timestamp {
         Timestamp::MAX
     }
@@ -232,7 +233,8 @@ pub trait ReadStorage: Send + Sync {
         false
     }
 
-    /// The oldest pinned snapshot on this node, or reported to it by another node.
+    /// The oldest snapshot that is protected from garbage collection, either on this node or by
+    /// another node's report to this node.
     fn oldest_snapshot(&self) -> Option<Timestamp> {
         None
     }

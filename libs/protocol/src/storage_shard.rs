@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{FIRST_USER_TABLE, stripe_hash, table_of};
 
-/// The number of hash slots, and so the most storage shards.
+/// The number of hash slots into which rows are divided among storage nodes. Rows cannot be split
+/// into more parts than this.
 pub const SLOTS: u16 = 256;
 
 /// The rows that a storage node holds: those in the hash slots `start..end`.
@@ -39,7 +40,8 @@ impl StorageShard {
     pub const ALL: StorageShard = StorageShard { start: 0, end: SLOTS };
     pub const NONE: StorageShard = StorageShard { start: 0, end: 0 };
 
-    /// The smallest storage shard that holds the key: one slot, or none for a system table.
+    /// The smallest set of hash slots that a storage node needs in order to hold `key`. That is the
+    /// key's own slot, or no slot for a key of a system table, which every storage node holds.
     pub fn of(key: &[u8]) -> StorageShard {
         match table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) {
             Some(table) => {
@@ -62,8 +64,8 @@ impl StorageShard {
         other.is_empty() || self.start <= other.start && other.end <= self.end
     }
 
-    /// Assigns each slot to the first of `holders` that has it. Returns `None` if some slot has no
-    /// holder.
+    /// Divides this range of hash slots among storage nodes: each slot goes to the first node in
+    /// `holders` that stores it. Returns `None` if no node stores some slot.
     pub fn divide<T: Copy>(self, holders: &[(T, StorageShard)]) -> Option<Vec<(T, StorageShard)>> {
         let mut parts = Vec::new();
         let mut start = self.start;
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_shard_parses_only_nested_fractions() {
+    fn storage_shard_fraction_parses_only_with_power_of_two_denominator() {
         assert_eq!((shard("1/1"), shard("3/4").to_string()), (StorageShard::ALL, "3/4".to_owned()));
         assert!(shard("2/2").includes(shard("3/4")) && !shard("1/2").includes(shard("3/4")));
         for wrong in ["0/2", "3/2", "1/3", "1/0", "1/512", "half"] {
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn stripes_spread_evenly_and_system_rows_are_in_every_shard() {
+    fn user_rows_spread_evenly_over_storage_nodes_and_system_rows_are_on_all() {
         let key = |stripe: u64| {
             [&prefix(TableId(2_000), 1)[..], &[1], &(stripe << 12).to_be_bytes()].concat()
         };

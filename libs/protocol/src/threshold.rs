@@ -11,24 +11,25 @@ use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The seed that determines the tiny thresholds of a test; zero if thresholds have their normal
-/// values.
+/// The seed from which each threshold's very small test value is derived; zero if thresholds have
+/// their normal values.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// When tests make the thresholds tiny, each threshold still grows with the work done: it rises to
-/// the number of units handled so far divided by this constant, but not above its normal value. See
-/// [`Threshold::after`].
+/// In the test mode that makes thresholds very small, each threshold still grows with the work
+/// done. It rises to the number of rows or other units handled so far divided by this constant, but
+/// not above its normal value. See [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
-/// Turns on the test mode in which all thresholds are tiny. It applies to the whole process, and
-/// must be called before any threshold is read.
+/// Turns on the test mode in which every threshold has a very small value. It applies to the whole
+/// process, and must be called before any threshold is read.
 pub fn make_tiny(seed: NonZeroU64) {
     SEED.store(seed.get(), Ordering::Relaxed);
 }
 
-/// Lets a limit grow during a long operation when tests have made all thresholds tiny. `capped` is
-/// a result of [`Threshold::cap`], and it grows with `done`, the number of units handled so far, as
-/// in [`Threshold::after`]. Outside that test mode, returns `capped` unchanged.
+/// Lets a limit grow during a long operation, in the test mode that makes all thresholds very
+/// small. `capped` is a result of [`Threshold::cap`], and `done` is the number of rows or other
+/// units handled so far. The result grows with `done`, as in [`Threshold::after`]. Outside that
+/// test mode, returns `capped` unchanged.
 pub fn grown(capped: usize, done: usize) -> usize {
     match SEED.load(Ordering::Relaxed) {
         0 => capped,
@@ -36,20 +37,21 @@ pub fn grown(capped: usize, done: usize) -> usize {
     }
 }
 
-/// A value at which the server switches strategy, and which tests can make tiny. It is a count, a
-/// size in bytes, or a time in milliseconds.
+/// A limit at which the server changes how it does something, for example by spilling to disk. It
+/// is a count, a size in bytes, or a time in milliseconds. Tests can make all such limits very
+/// small.
 #[derive(Clone, Copy, Debug)]
 pub struct Threshold {
     normal: usize,
     least: usize,
     most: usize,
-    /// Makes the random values of different thresholds independent.
+    /// Mixed into the seed, so that each threshold gets an independent random value in test mode.
     salt: u64,
 }
 
 impl Threshold {
-    /// Creates a threshold whose value is `normal`, or a value from `tiny` when tests have made all
-    /// thresholds tiny.
+    /// Creates a threshold whose value is `normal`. In the test mode that makes all thresholds very
+    /// small, its value is taken from `tiny` instead.
     #[track_caller]
     pub const fn new(normal: usize, tiny: RangeInclusive<usize>) -> Threshold {
         let (least, most) = (*tiny.start(), *tiny.end());
@@ -62,8 +64,8 @@ impl Threshold {
         Threshold { normal, least, most, salt }
     }
 
-    /// A threshold that has no limit outside test mode. Use it with [`Threshold::cap`] to shrink a
-    /// configured size in tests.
+    /// Creates a threshold whose value is `usize::MAX` in production, and a small value from `tiny`
+    /// in test mode. Use it with [`Threshold::cap`] to shrink a configured size in tests.
     #[track_caller]
     pub const fn unlimited(tiny: RangeInclusive<usize>) -> Threshold {
         Threshold::new(usize::MAX, tiny)
@@ -74,9 +76,9 @@ impl Threshold {
         self.after(0)
     }
 
-    /// The threshold for an operation that has handled `done` units so far. In test mode the value
-    /// grows with `done`, so that a large operation makes only logarithmically many commits or
-    /// files.
+    /// The threshold's value for an operation that has handled `done` rows or other units so far.
+    /// In test mode, where thresholds are very small, the value grows with `done`, so that a large
+    /// operation makes only logarithmically many commits or files.
     #[inline]
     pub fn after(&self, done: usize) -> usize {
         match SEED.load(Ordering::Relaxed) {
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn reduced_test_threshold_grows_and_is_capped_at_the_default() {
+    fn test_mode_size_threshold_grows_with_work_done_up_to_its_production_value() {
         assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
     }
 }

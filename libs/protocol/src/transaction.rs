@@ -1,5 +1,5 @@
-//! A transaction's forms on the commit path: the commit request, the decided transaction in a
-//! journal, and the outcome.
+//! The types that represent a transaction on the commit path: the commit request, the committed
+//! transaction in a journal, and the outcome.
 //!
 //! The order of fields and variants is part of the stored and wire formats.
 
@@ -18,7 +18,7 @@ pub const OUTCOME_RETENTION_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 pub enum ConflictClass {
     /// The row is inserted or deleted, has a key column updated, or is locked with `FOR UPDATE`.
     Exclusive,
-    /// Update of non-key columns.
+    /// The transaction updates only non-key columns of the row.
     NonKeyUpdate,
     /// The row is changed by a [`RowDelta`], or locked with `FOR SHARE`.
     Delta,
@@ -41,8 +41,8 @@ pub struct Write {
 
 /// Commutative increments of one row's counter columns. Storage applies them in commit order.
 ///
-/// The class is [`ConflictClass::Delta`], which conflicts with every write except other deltas. So
-/// only other deltas can have changed the row between `tau_start` and the commit.
+/// Their conflict class is [`ConflictClass::Delta`], which conflicts with every write except other
+/// deltas. So only other deltas can have changed the row between `tau_start` and the commit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RowDelta {
     pub key: Bytes,
@@ -73,14 +73,14 @@ pub struct RangeCheck {
     pub end: Bytes,
 }
 
-/// The part of an index in which the check of an exclusion constraint found no conflicting row.
+/// A key range of an index in which an exclusion constraint check found no conflicting row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
-    /// The key range in which other transactions must not add index entries. It starts at `floor`,
-    /// or at the indexed values of the nearest existing entry (the new row's *neighbour*), because
-    /// that entry rules out conflicts below itself.
+    /// The key range in which other transactions must not add index entries. It starts at the
+    /// lowest key that a conflicting entry could have (`floor`), or at the indexed values of the
+    /// nearest existing entry, because that entry already rules out conflicts below itself.
     pub range: RangeCheck,
 }
 
@@ -88,14 +88,15 @@ pub struct Gap {
 /// shard tracks changes of the definition itself, and checks the transaction against them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
-    /// The transaction writes rows of the table. Conflicts with any change of the definition since
-    /// `tau_start`.
+    /// The transaction writes rows of the table. It conflicts with any change of the table's
+    /// definition since `tau_start`.
     Rows(TableId),
-    /// The transaction changes the definition. Conflicts with other changes of it since
-    /// `tau_start`.
+    /// The transaction changes the table's definition. It conflicts with any other change of that
+    /// definition since `tau_start`.
     Definition(TableId),
-    /// The transaction changes the definition in a way that depends on the rows, such as a new
-    /// index or constraint. Also conflicts with rows written since `tau_start`.
+    /// The transaction changes the table's definition in a way that depends on the rows, such as a
+    /// new index or constraint. It conflicts with other changes of the definition and with rows
+    /// written since `tau_start`.
     DefinitionAndRows(TableId),
 }
 
@@ -120,7 +121,7 @@ impl SchemaUse {
 pub struct CommitRequest {
     pub id: TransactionId,
     pub tau_start: Timestamp,
-    /// At most one write or row delta per key.
+    /// The transaction's writes. A key appears at most once in `writes` and `row_deltas` together.
     pub writes: Vec<Write>,
     pub row_deltas: Vec<RowDelta>,
     pub checks: Vec<Check>,

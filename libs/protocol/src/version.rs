@@ -21,7 +21,8 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first release, which stores no cluster version.
     pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The first version that a cluster stores, and that an upgrade activates by finalization.
+    /// The first cluster version that is stored. A cluster that was upgraded reaches it through
+    /// `quorate cluster finalize`.
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The formats and messages that release 0.3.0 adds.
     pub const V3: ClusterVersion = ClusterVersion(3);
@@ -33,7 +34,7 @@ impl ClusterVersion {
 }
 
 impl Default for ClusterVersion {
-    /// The version of a record or message that names none.
+    /// A record or message without a version field comes from the first release.
     fn default() -> ClusterVersion {
         ClusterVersion::V1
     }
@@ -45,7 +46,8 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// The active version as this process knows it. Clones share the value; a read is one atomic load.
+/// The cluster version that is in effect, as far as this process knows. Clones share the value; a
+/// read is one atomic load.
 #[derive(Clone, Debug)]
 pub struct ActiveVersion(Arc<AtomicU32>);
 

@@ -17,8 +17,8 @@ use protocol::{ClockReading, Timestamp};
 pub trait Clock: Send + Sync {
     fn now(&self) -> ClockReading;
 
-    /// False if the node has not compared clocks with other nodes for too long. `latest` may then
-    /// be behind their commit timestamps.
+    /// Whether this node has compared its clock with other nodes recently enough. If not, the upper
+    /// bound `latest` of its clock readings may be behind their commit timestamps.
     fn is_synchronized(&self) -> bool {
         true
     }
@@ -28,7 +28,8 @@ pub trait Clock: Send + Sync {
         self.now().latest
     }
 
-    /// How far timestamps are ahead of the time of day, because wall clocks were set back.
+    /// How far cluster time is ahead of the real time of day. It gets ahead when the machines' wall
+    /// clocks are set back.
     fn ahead_of_wall(&self) -> Duration {
         Duration::ZERO
     }

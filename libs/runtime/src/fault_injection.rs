@@ -63,7 +63,8 @@ impl Site {
     }
 }
 
-/// A rare code path that a simulation campaign must reach, to show that it was tested.
+/// A rare code path that a series of simulation runs must reach at least once, to show that it was
+/// tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     LogSegmentStarted,
@@ -108,8 +109,8 @@ impl Mark {
     }
 }
 
-/// Decides which faults fire, and records coverage. It is called often and from any thread, so it
-/// must be fast.
+/// Decides which faults are injected, and records which rare code paths were reached. It is called
+/// often and from any thread, so it must be fast.
 pub trait FaultInjector: Send + Sync {
     fn fires(&self, site: Site) -> bool;
     fn reached(&self, mark: Mark);

@@ -12,14 +12,15 @@ use tokio::sync::futures::Notified;
 use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
-/// The number of ranges of process ids; each node uses one range. This is the most that fit into a
-/// positive `i32` while leaving ids above them for background workers.
+/// The number of ranges into which the sessions' process ids are divided; each node uses one range.
+/// No more ranges fit into a positive `i32` if the ids above them are left for background workers.
 const PROCESS_ID_RANGES: u32 = 2_146;
 
-/// The process ids of a node's clients: 3,000,000 to 3,999,999 on node 3.
+/// The range of process ids that a node gives to its client sessions. For example, node 3 uses
+/// 3,000,000 to 3,999,999.
 pub fn process_ids(node: u32) -> Range<i32> {
-    // A node that rejoined under a successor id reuses the range of its original id, which no other
-    // node has.
+    // A node that rejoined under a new id after losing its data reuses the process id range of its
+    // original id, which no other node has.
     let node = protocol::node_id::original(node);
     let range = (node.saturating_sub(1) % PROCESS_ID_RANGES + 1).cast_signed();
     range * PROCESS_IDS_PER_NODE..(range + 1) * PROCESS_IDS_PER_NODE
@@ -77,8 +78,8 @@ impl SessionHandle {
         &self.key
     }
 
-    /// Holds the session's anonymous record types (`functions::record_shapes`), and keeps them
-    /// alive while the session moves between the query processors of one process.
+    /// The set that keeps the session's anonymous record types (`functions::record_shapes`) alive,
+    /// also while the session moves between the query processors of one process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }
@@ -128,7 +129,7 @@ impl SessionHandle {
     }
 }
 
-/// All live sessions of a node by process id.
+/// All live sessions of a node, by process id.
 #[derive(Default)]
 pub struct CancelRegistry {
     sessions: DashMap<i32, SessionHandle>,

@@ -19,7 +19,7 @@ impl<T: Any + AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub const MAXIMUM_MESSAGE_BYTES: usize = 520 << 20;
 /// The size limit for message types that carry no SQL text, values or rows.
 pub const SHORT_MESSAGE_BYTES: usize = 10_000;
-/// An empty input buffer with a larger capacity is freed.
+/// If an empty input buffer has a larger capacity than this, it is freed.
 const KEPT_BUFFER_BYTES: usize = 64 << 10;
 /// Output is sent when this much is buffered, or when the client waits for it.
 pub const FLUSH_BYTES: usize = 64 << 10;
@@ -34,7 +34,8 @@ const LINGER_READS: usize = 64;
 pub struct ClientConnection {
     stream: Box<dyn ByteStream>,
     input: BytesMut,
-    /// The stream may be buffering written bytes, as TLS does.
+    /// Whether the stream may still be buffering bytes that were written to it, as a TLS stream
+    /// does.
     is_unflushed: bool,
     /// Encoded messages that are not yet sent to the client.
     pub output: BytesMut,

@@ -36,8 +36,9 @@ pub struct ProcessorView {
 
 /// A query processor as the supervisor sees it.
 ///
-/// Contract: no call blocks. After `drain`, every session is returned at its next transaction
-/// boundary, and a session that arrives later completes its startup and is returned at once.
+/// Contract: no call blocks. After `drain`, the processor returns every session to the gateway at
+/// its next transaction boundary. A session that arrives later completes its startup and is
+/// returned at once.
 pub trait ManagedProcessor: QueryProcessor {
     fn drain(&self);
 

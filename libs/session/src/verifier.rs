@@ -45,7 +45,7 @@ impl ScramVerifier {
         })
     }
 
-    /// Returns the stored format.
+    /// Returns the verifier as text, in the format in which PostgreSQL stores it.
     pub fn encode(&self) -> String {
         format!(
             "{PREFIX}{}:{}${}:{}",

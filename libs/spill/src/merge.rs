@@ -1,4 +1,5 @@
-//! The k-way merge of sorted cursors, and the passes that bound its fan-in.
+//! The k-way merge of sorted inputs, and the intermediate merge passes that limit how many inputs
+//! are read at once.
 
 use std::cmp::Ordering;
 
@@ -67,7 +68,8 @@ impl<C: Cursor> Merge<C> {
     #[inline]
     pub fn has_tie(&self, compare: impl Fn(&C, &C) -> Ordering) -> bool {
         let Some(current) = self.current() else { return false };
-        // The second smallest item is in a child of the root.
+        // If another item is equal to the current one, one of the two children of the heap's root
+        // is equal to it too.
         let mut children = self.heap.iter().skip(1).take(2);
         children.any(|&index| compare(current, &self.cursors[index]).is_eq())
     }
@@ -126,7 +128,8 @@ pub fn reduce_runs<R>(
     while runs.len() > fan_in {
         let mut inputs = std::mem::take(&mut runs).into_iter();
         while inputs.len() > 1 {
-            // Dropping each group after its merge releases its disk space early.
+            // Each group of input runs is dropped right after it is merged, which frees its disk
+            // space early.
             let group: Vec<R> = inputs.by_ref().take(fan_in).collect();
             runs.push(merge_group(&group)?);
         }

@@ -16,8 +16,8 @@ use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_
 /// The read buffer of each run in a merge.
 const READ_BYTES: Threshold = Threshold::new(32 << 10, 8..=256);
 const WRITE_BYTES: usize = 256 << 10;
-/// The most runs that are merged at once. It can be high, because all runs share one file and each
-/// costs only its read buffer.
+/// The maximum number of sorted runs that are merged at once. It can be high, because all runs
+/// share one file and each costs only its read buffer.
 const FAN_IN: Threshold = Threshold::new(1_024, 2..=8);
 
 #[inline]
@@ -36,7 +36,8 @@ fn compare_keys(left: &RunReader, right: &RunReader) -> Ordering {
     split_pair(left.record()).0.cmp(split_pair(right.record()).0)
 }
 
-/// Collects pairs in any order. It must not be used again after an error.
+/// Sorts key-value pairs, which may be added in any order. It must not be used again after an
+/// error.
 pub struct PairSorter {
     directory: PathBuf,
     memory_bytes: usize,
@@ -50,7 +51,8 @@ pub struct PairSorter {
 }
 
 impl PairSorter {
-    /// The sorter spills to `directory` above `memory_bytes`, which must be far below 4 GiB.
+    /// Creates a sorter that spills to `directory` when it holds more than `memory_bytes`. That
+    /// limit must be far below 4 GiB.
     pub fn new(directory: PathBuf, memory_bytes: usize) -> PairSorter {
         let (records, offsets, runs) = Default::default();
         PairSorter { directory, memory_bytes, records, offsets, writer: None, runs }

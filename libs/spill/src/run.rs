@@ -163,7 +163,8 @@ impl RunReader {
         }
         let more = (wanted - kept).max(self.block_bytes).min(left);
         self.buffer.resize(kept + more, 0);
-        // Release the space of an earlier large record, since a merge has many readers.
+        // Shrink the buffer if an earlier large record made it grow, because a merge keeps many
+        // readers in memory at once.
         if self.buffer.capacity() > 2 * self.buffer.len().max(self.block_bytes) {
             self.buffer.shrink_to(2 * self.block_bytes);
         }

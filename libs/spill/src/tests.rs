@@ -1,4 +1,5 @@
-//! Seeded model tests: runs, merges and the pair sorter against a stable in-memory sort.
+//! Randomized tests of sorted runs, merges and the pair sorter. A stable in-memory sort gives the
+//! expected results.
 
 use std::cmp::Ordering;
 
@@ -97,7 +98,8 @@ fn truncated_spill_record_is_reported_as_corruption() {
 #[test]
 fn pair_sorter_matches_stable_sort_across_merge_passes() {
     for_each_seed(60, |random| {
-        // Short keys over two letters give many duplicates and prefixes, and the empty key.
+        // The keys are short and use only two byte values, which gives many duplicates, many keys
+        // that are prefixes of others, and the empty key.
         let input: Vec<Pair> = (0..random.random_range(0..400))
             .map(|_| {
                 let key = random_bytes(random, 5).iter().map(|byte| byte & 1).collect();
@@ -165,7 +167,7 @@ fn by_key(left: &ListCursor, right: &ListCursor) -> Ordering {
 }
 
 #[test]
-fn merge_is_stable_and_reports_ties() {
+fn sorted_run_merge_is_stable_and_reports_equal_keys() {
     for_each_seed(300, |random| {
         let lists: Vec<Vec<Option<u8>>> = (0..random.random_range(0..20))
             .map(|_| (0..30).filter(|_| random.random_bool(0.15)).map(Some).collect())
@@ -187,7 +189,7 @@ fn merge_is_stable_and_reports_ties() {
 }
 
 #[test]
-fn merge_does_not_continue_after_a_read_error() {
+fn sorted_run_merge_does_not_continue_after_a_read_error() {
     for (failing, readable) in [(vec![None, Some(2)], 0), (vec![Some(1), None, Some(2)], 1)] {
         let mut merge = merge_lists(vec![vec![Some(5)], failing]);
         for _ in 0..readable {

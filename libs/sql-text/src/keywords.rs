@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// The kinds of names that a keyword can be without quotes.
+/// Where a keyword may be used as a name without quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Category {
     /// The keyword may be used as any kind of name.

@@ -5,7 +5,8 @@ pub mod keywords;
 
 use self::keywords::Category;
 
-/// Quoting checks for cancellation after this many doubled characters.
+/// While a text is being quoted, the statement checks for cancellation each time this many special
+/// characters have been escaped.
 const CHECK_INTERVAL: usize = 4_096;
 
 /// Quotes `name` only if it needs quotes, as PostgreSQL's `quote_ident` does.

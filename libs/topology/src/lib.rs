@@ -9,11 +9,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The HTTP route of the document.
+/// The HTTP path at which a node serves the topology document.
 pub const PATH: &str = "/api/v1/topology";
-/// The HTTP header that a `quorate endpoint` proxy sends when it polls the document. The value has
-/// three parts, separated by spaces: the proxy's id, the epoch that it knows, and the cluster to
-/// which it routes writers (`-` for none).
+/// The HTTP header that a `quorate endpoint` proxy sends when it polls the topology document. The
+/// value has three parts, separated by spaces: the proxy's id, the latest epoch that it knows
+/// (which rises with each switchover or failover), and the cluster to which it routes writers (`-`
+/// for none).
 pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,7 +30,8 @@ pub struct Topology {
     pub node_id: u32,
     /// The answering node's own cluster, and its latest information about the others.
     pub clusters: Vec<Cluster>,
-    /// The cluster from whose archive the answering node's data directory was restored or cloned.
+    /// If the data directory of the node that produced this document was restored or cloned from an
+    /// archive: the cluster that wrote that archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }
@@ -39,10 +41,10 @@ pub struct Cluster {
     pub id: String,
     pub role: ClusterRole,
     /// How far a standby is behind the primary. `None` for the primary, and for a standby that is
-    /// being seeded.
+    /// still copying the primary's rows.
     pub lag_seconds: Option<f64>,
-    /// Whether the cluster was in contact in the last few seconds. Always true for the answering
-    /// node's own.
+    /// Whether the cluster was in contact in the last few seconds. Always true for the cluster of
+    /// the node that produced this document.
     pub connected: bool,
     pub nodes: Vec<Node>,
 }
@@ -59,8 +61,9 @@ pub enum ClusterRole {
     Standby,
     /// A standby that is still copying rows, and serves no SQL.
     Seeding,
-    /// A former primary that has seen a higher epoch. It accepts no writes, and may hold commits
-    /// that the primary lacks. A standby that was removed also has this role.
+    /// A former primary that has learned that another cluster has replaced it. It accepts no
+    /// writes, and may hold commits that the new primary lacks. A standby that was removed also has
+    /// this role.
     Fenced,
 }
 
@@ -110,7 +113,7 @@ impl Topology {
         self.clusters.iter().find(|cluster| cluster.id == self.cluster_id)
     }
 
-    /// The cluster that accepts writes in this view.
+    /// The cluster that accepts writes, according to this document.
     pub fn primary(&self) -> Option<&Cluster> {
         self.clusters.iter().find(|cluster| cluster.role == ClusterRole::Primary)
     }

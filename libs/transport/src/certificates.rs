@@ -1,9 +1,9 @@
 //! A node's TLS certificates, which can be reloaded while it runs.
 //!
-//! A node's certificate carries the [`node_name`] of its id. The dialer verifies the name of the
-//! node that it wants to reach, and the acceptor the name of the node that the hello claims. Both
-//! verify the signature of the cluster's CA. So neither another node nor a client can impersonate a
-//! node.
+//! A node's certificate carries the [`node_name`] of its id. The connecting side checks that the
+//! certificate names the node that it wants to reach. The accepting side checks that it names the
+//! node that the peer claims to be in its hello message. Both verify the signature of the cluster's
+//! CA. So neither another node nor a client can impersonate a node.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub fn node_name(node: u64) -> String {
     format!("node-{}.quorate.internal", certified_id(node))
 }
 
-/// The id in the node's certificate. A [successor](protocol::node_id) shares its predecessor's.
+/// The node id that `node`'s certificate carries. A node that [replaces another](protocol::node_id)
+/// has a new id, but uses the certificate of the original node.
 pub fn certified_id(node: u64) -> u64 {
     u32::try_from(node).map_or(node, |node| protocol::node_id::original(node).into())
 }

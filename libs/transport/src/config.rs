@@ -72,14 +72,16 @@ pub const OUTBOX_BYTES_MAX: usize = 8 << 20;
 /// Extra queue space for control frames such as pongs. If it fills up too, the connection is
 /// closed.
 pub const OUTBOX_SLACK_BYTES: usize = 1 << 20;
-/// The maximum bytes of requests being served for one connection. One request may exceed it.
+/// The maximum total size of the requests from one connection that are being served at the same
+/// time. One request may exceed it.
 pub const WORK_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of concurrent handshakes. Further connections wait in the listen backlog.
 pub const HANDSHAKES_MAX: usize = 64;
 /// The maximum number of accepted connections.
 pub const CONNECTIONS_MAX: usize = 1024;
-/// The maximum number of accepted connections per node and class. It allows for the one in use,
-/// draining ones, and abandoned attempts that arrive late when a partition heals.
+/// The maximum number of accepted connections per peer and traffic class. It leaves room for the
+/// connection in use, for old ones that are finishing their requests, and for abandoned attempts
+/// that arrive late when a partition heals.
 pub const CONNECTIONS_PER_PEER_MAX: usize = 8;
 
 const _: () = assert!(WINDOW_BYTES <= OUTBOX_BYTES_MAX && OUTBOX_SLACK_BYTES <= OUTBOX_BYTES_MAX);
@@ -102,8 +104,9 @@ pub struct TransportConfig {
     /// An idle connection is pinged after this time, and closed after three such periods without
     /// input.
     pub keep_alive: Duration,
-    /// If relaying is allowed, the dialer pings a connection that has been silent for this long.
-    /// After three such intervals of silence, it tries another path to the peer.
+    /// If connections may be relayed through other nodes, the connecting side pings a connection
+    /// that has been silent for this long. After three such intervals of silence, it tries another
+    /// path to the peer.
     pub probe_interval: Duration,
     /// A connection is closed if a write makes no progress for this long.
     pub write_timeout: Duration,
@@ -113,8 +116,8 @@ pub struct TransportConfig {
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub address_overrides: HashMap<String, String>,
     pub decommissioned: Arc<DecommissionedNodes>,
-    /// This node's claim to create a cluster. It is sent in reply to discovery probes while the
-    /// node has no cluster and is about to create one.
+    /// This node's announcement that it is about to create a cluster. While it has no cluster yet,
+    /// it sends the announcement to other starting nodes that probe its address.
     pub claim: Arc<crate::discovery::Claim>,
     /// Replaces TCP for connections to other clusters, in simulations.
     pub remote_sockets: Option<Arc<dyn crate::Sockets>>,
@@ -140,7 +143,8 @@ impl Default for DecommissionedNodes {
 }
 
 impl DecommissionedNodes {
-    /// Rejects the node's handshakes from now on, unless it connects as a non-member.
+    /// Records that `node` is decommissioned. Its handshakes are rejected from now on, unless it
+    /// connects without claiming to be a member of this cluster.
     pub fn add(&self, node: u64) {
         self.nodes.write().insert(node);
     }
@@ -153,8 +157,9 @@ impl DecommissionedNodes {
         self.known.write().insert(node);
     }
 
-    /// Whether all known node ids that share this node's certificate are decommissioned. Without
-    /// this check, a removed node could connect again by claiming a successor id.
+    /// Whether all known node ids that share this node's certificate are decommissioned. A node
+    /// that replaces another gets a new id but keeps the certificate, so without this check a
+    /// removed node could connect again by claiming such an id.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
         let (removed, known) = (self.nodes.read(), self.known.read());

@@ -2,8 +2,9 @@
 //! created beside an old one.
 //!
 //! A node that is waiting to join rejects every handshake with [`RejectCode::NoCluster`], so any
-//! other reply comes from a member. While the node is about to create a cluster, it appends its
-//! [`Claim`] to the reason, which older versions treat as plain text.
+//! other reply comes from a member. While the node is about to create a cluster, it appends a
+//! random number (its [`Claim`]) to the text of the rejection. Older versions treat that number as
+//! part of the text.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -26,14 +27,14 @@ const CLAIM_PREFIX: &str = "; it is about to create one, with claim ";
 /// `ErrorKind` for this.
 const NO_SUCH_NAME: [&str; 2] = ["Name or service not known", "Name does not resolve"];
 
-/// A random number that distinguishes nodes that try to create a cluster at the same time. Zero
-/// means no claim.
+/// A random number by which a node announces that it is about to create a cluster. It distinguishes
+/// nodes that try to do so at the same time. Zero means that the node makes no such announcement.
 #[derive(Debug, Default)]
 pub struct Claim(AtomicU64);
 
 impl Claim {
-    /// Returns this node's claim to create a cluster, and draws a random one if the node has none
-    /// yet.
+    /// Announces that this node is about to create a cluster. Returns the random number that
+    /// identifies the announcement, which is drawn on the first call.
     pub fn make(&self) -> u64 {
         let new = rand::random::<u64>().max(1);
         self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)
@@ -64,8 +65,9 @@ fn presence_after(error: &std::io::Error) -> Presence {
     if is_absent { Presence::Absent } else { Presence::Unknown(reason) }
 }
 
-/// Tries each IP address of the host. If none connects, a single refused connection is enough to
-/// report `Absent`, because the other addresses may be of a family that this machine cannot use.
+/// Connects to `address`, trying each of the host's IP addresses. If none connects, a single
+/// refused connection is enough to report `Absent`, because the other addresses may be of a family
+/// (IPv4 or IPv6) that this machine cannot use.
 async fn connect(address: &str) -> Result<TcpStream, Presence> {
     let found = lookup_host(address).await.map_err(|error| presence_after(&error))?;
     let mut presence = Presence::Unknown("the name has no address".to_owned());
@@ -84,14 +86,15 @@ async fn connect(address: &str) -> Result<TcpStream, Presence> {
 pub enum Presence {
     /// A node that waits to join a cluster.
     Waiting,
-    /// A node that is about to create a cluster. The value is its [`Claim`], a random number that
-    /// distinguishes it from other such nodes.
+    /// The node at this address is about to create a cluster. The value is its [`Claim`], a random
+    /// number that distinguishes it from other such nodes.
     Creating(u64),
     /// A node that belongs to a cluster.
     Member,
     /// Nothing listens there, or the name does not exist.
     Absent,
-    /// The probe timed out or the handshake failed, so there may be a member.
+    /// The probe timed out or the handshake failed, so a member of a cluster may be running at this
+    /// address.
     Unknown(String),
 }
 
@@ -123,8 +126,9 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     answer.unwrap_or_else(|_| Presence::Unknown("it did not answer in time".to_owned()))
 }
 
-/// Answers discovery probes while this node waits to join a cluster: rejects every handshake with
-/// `NoCluster` until the future is dropped. The cluster id in `config` must be zero.
+/// Answers other starting nodes that probe this address, while this node waits to join a cluster.
+/// It rejects every handshake with `NoCluster` until the future is dropped. The cluster id in
+/// `config` must be zero.
 pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {

@@ -90,9 +90,9 @@ fn invalid_frames_are_rejected() {
     );
 }
 
-/// The layout of a hello never changes.
+/// The binary layout of the hello, the first message of a connection, must never change.
 #[test]
-fn hello_matches_golden_bytes_and_ignores_trailing_fields() {
+fn node_handshake_hello_matches_golden_bytes_and_ignores_trailing_fields() {
     let hello =
         Hello { oldest: 1, newest: 2, class: Class::Journal, cluster: [7; 16], from: 3, to: 4 };
     let bytes = hello.encode();

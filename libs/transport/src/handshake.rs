@@ -1,7 +1,7 @@
-//! Establishes an authenticated connection: TCP, mutual TLS, then the hello and its reply.
+//! Establishes an authenticated connection: TCP, mutual TLS, then the hello message and its reply.
 //!
-//! The dialer runs `dial` and the acceptor runs `accept`. Each side verifies that the other's
-//! certificate names the node that it claims to be and is not revoked.
+//! The connecting side runs `dial`, and the accepting side runs `accept`. Each side verifies that
+//! the other's certificate names the node that it claims to be and is not revoked.
 
 use std::fmt;
 use std::io;
@@ -26,9 +26,9 @@ pub(crate) struct Established {
     pub node: u64,
     pub class: Class,
     pub version: u16,
-    /// The dialer is not a member of the acceptor's cluster.
+    /// Whether the node that opened the connection is not a member of the accepting node's cluster.
     pub is_non_member: bool,
-    /// The dialer is a member of another cluster.
+    /// Whether the node that opened the connection is a member of another cluster.
     pub is_remote: bool,
     /// The time from sending the hello to receiving the reply. Zero on the accepting side.
     pub round_trip: Duration,
@@ -56,7 +56,7 @@ impl fmt::Display for DialError {
                 "{reason}: one side does not trust the other's certificate; all nodes need \
                  certificates from the same CA (quorate cert create-node)"
             ),
-            // The dialer did not know the id of the node at this address.
+            // `by` is zero if the connecting side did not know the id of the node at this address.
             DialError::Rejected { by: 0, reason, .. } => write!(formatter, "rejected: {reason}"),
             DialError::Rejected { by, reason, .. } => {
                 write!(formatter, "rejected by node {by}: {reason}")
@@ -113,8 +113,8 @@ fn is_loopback(stream: &TcpStream) -> io::Result<bool> {
     Ok(stream.peer_addr()?.ip().is_loopback() && stream.local_addr()?.ip().is_loopback())
 }
 
-/// Connects to `address` and runs the dialer's side of the handshake. Uses TCP unless `sockets` is
-/// given.
+/// Connects to `address` and runs the handshake as the connecting side. Uses TCP unless `sockets`
+/// is given.
 pub(crate) async fn dial(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
@@ -149,7 +149,8 @@ pub(crate) async fn connect(
     }))
 }
 
-/// Runs the dialer's side of TLS and the hello, on a direct or relayed connection.
+/// Runs the TLS handshake and the exchange of hello messages as the connecting side. The connection
+/// may be direct, or relayed through another node.
 pub(crate) async fn handshake_as_dialer(
     config: &TransportConfig,
     stream: Box<dyn Io>,
@@ -178,7 +179,8 @@ pub(crate) async fn handshake_as_dialer(
     send_hello(config, io, certificate, node, class).await
 }
 
-/// Whether this node dials as a non-member: it has no cluster yet, or belongs to another one.
+/// Whether this node connects to the peer without being a member of the peer's cluster: it has no
+/// cluster yet, or belongs to another one.
 fn is_non_member(config: &TransportConfig, node: u64) -> bool {
     [[0; 16], OTHER_CLUSTER].contains(&config.identity.cluster) && node == 0
 }
@@ -208,8 +210,8 @@ async fn send_hello(
     let reply = read_message(&mut *io).await.map_err(failed)?;
     let round_trip = begun.elapsed();
     match HelloReply::decode(&reply) {
-        // A non-member learns the peer's id only from the reply, so the certificate's name is
-        // checked here.
+        // A node from outside the peer's cluster learns the peer's id only from this reply, so
+        // check here that the peer's certificate names that id.
         Some(HelloReply::Accepted { node: there, .. })
             if is_non_member
                 && matches!(config.security, Security::Tls(_))
@@ -262,7 +264,7 @@ pub(crate) enum Accepted {
     Other(Box<dyn Io>),
 }
 
-/// Runs the acceptor's side of the handshake, within the handshake timeout.
+/// Runs the handshake on a connection that this node has accepted, within the handshake timeout.
 pub(crate) async fn accept(
     config: &Arc<TransportConfig>,
     accepted: Accepted,
@@ -326,8 +328,9 @@ async fn receive_hello(
         let reason = format!("node {} was taken out of the cluster", hello.from);
         reply = HelloReply::Rejected { code: RejectCode::Decommissioned, reason };
     }
-    // Reject with `Certificate`, because `Decommissioned` would make the dialer shut down. The
-    // dialer may be a valid successor of the removed node that this node has not learned of yet.
+    // Reject with the code `Certificate`, because `Decommissioned` would make the connecting node
+    // shut down. It may be a valid replacement of the removed node, which shares that node's
+    // certificate and is not known here yet.
     if matches!(reply, HelloReply::Accepted { .. })
         && !hello.is_from_non_member()
         && config.decommissioned.covers_certificate_of(hello.from)

@@ -30,13 +30,13 @@ use crate::simulated::compare_positions;
 use crate::timeline::{Checkpoint, TimelineId};
 
 const STEPS: u64 = 300;
-/// The number of entries between two simulated trim points of a journal.
+/// A simulated journal can be trimmed at intervals of this many entries.
 const STRIDE: usize = 4;
 
 type Judge =
     fn(&StreamPosition, Timestamp, &dyn JournalReader, Timestamp) -> archive::Result<Verdict>;
 
-/// A data directory at one instant.
+/// A cluster's simulated data directory at one instant.
 #[derive(Clone)]
 struct Directory {
     journals: Vec<Vec<Arc<JournalEntry>>>,
@@ -105,18 +105,19 @@ fn is_write(commit: &DecidedTransaction) -> bool {
 }
 
 struct Consumer {
-    /// Whether the consumer is a standby. Otherwise it is an archive, which stores the stream
-    /// position unchanged.
+    /// Whether this reader of the commit stream is a standby. Otherwise it is an archive, which
+    /// stores the stream position unchanged.
     is_standby: bool,
     at: Checkpoint,
     writes: Vec<TransactionId>,
-    /// Whether the source's data directory has been replaced since this consumer copied its rows.
+    /// Whether the data directory of the source cluster has been rolled back or wiped since this
+    /// reader of its commit stream copied its rows.
     may_have_diverged: bool,
 }
 
 impl Consumer {
-    /// Creates a consumer with a copy of the rows of `source`. The last simulation step on `source`
-    /// must have been a commit.
+    /// Creates a standby or archive that starts with a copy of the rows of `source`. The last
+    /// simulation step on `source` must have been a commit.
     fn seed(is_standby: bool, source: &Directory, version: ClusterVersion) -> Consumer {
         let (watermark, ends) = (source.watermark, source.journals.iter());
         let ends = ends.map(|entries| Position(entries.len() as u64));
@@ -163,8 +164,8 @@ struct Run {
     random: StdRng,
     version: ClusterVersion,
     source: Directory,
-    /// The data directory of a node that lags: an earlier state of the source cluster's current
-    /// history.
+    /// The data directory of a node of the source cluster that lags behind. It is an earlier state
+    /// of `source`.
     lagging: Directory,
     copies: Vec<Directory>,
     /// The readers of the commit stream: an archive and two standbys.
@@ -203,8 +204,8 @@ impl Run {
         self.consumers.iter_mut().for_each(|consumer| consumer.may_have_diverged = true);
     }
 
-    /// Lets a random consumer ask a node of the source whether it may continue streaming from its
-    /// position, and act on the verdict.
+    /// Picks a random reader of the commit stream (a standby or the archive). It asks a node of the
+    /// source cluster whether it may continue streaming from its position, and acts on the answer.
     fn consume(&mut self, judge: Judge, journal: usize, now: Timestamp) -> Result<(), String> {
         let Run { random, source, lagging, .. } = self;
         let consumer = &mut self.consumers[random.random_range(0..3)];
@@ -235,7 +236,8 @@ impl Run {
     }
 }
 
-/// Runs one random simulation. Returns how many divergences were reported.
+/// Runs one random simulation. Returns how many times a standby or archive was reported to have
+/// diverged from the source cluster.
 fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, String> {
     let mut run = Run::new(seed, version);
     let commit_weight = [1, 3, 10][run.random.random_range(0..3)];

@@ -15,10 +15,10 @@ use crate::state::{Export, Step};
 use crate::timeline::{Checkpoint, TimelineId};
 
 /// The step by which the model's clock advances when data directories can be rolled back. Each
-/// rollback shifts the clock by a small offset, and this step is larger than any such offset.
+/// rollback shifts the clock by a small offset, and the step is larger than all these offsets.
 const COARSE_STEP: u64 = 64;
 
-/// How many more actions of each kind operators and clients may take.
+/// How many more actions of each kind the simulated operators and clients may take.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub struct Budget {
     pub writes: u8,
@@ -26,7 +26,8 @@ pub struct Budget {
     pub failovers: u8,
     pub reseeds: u8,
     pub removals: u8,
-    /// Replacements of a data directory by an older copy or an empty one. At most five.
+    /// How many more times a data directory may be replaced by an older copy or an empty one. At
+    /// most five.
     pub replacements: u8,
 }
 
@@ -35,14 +36,14 @@ pub enum Action {
     Write,
     Request,
     Expire,
-    /// Receives an announcement, given by its sender and its index among the sender's
-    /// announcements.
+    /// The cluster receives a message in which another cluster announced its state. The fields are
+    /// the sender, and the message's index among that sender's announcements.
     Receive(usize, usize),
-    /// A standby receives the primary's next write, switchover marker or snapshot into memory,
-    /// without applying it yet.
+    /// A standby receives the primary's next write, its commit that stops writes for a switchover,
+    /// or a snapshot. The standby keeps it in memory without applying it yet.
     Fetch,
-    /// Commits what `Fetch` received (a batch of writes or a snapshot), or exports a former
-    /// primary's lost writes.
+    /// The cluster commits what its `Fetch` action received (a batch of writes or a snapshot). A
+    /// former primary instead exports the writes that it lost in a failover.
     Commit,
     TakeOver,
     /// A standby crashes, and loses the batch or snapshot that it had fetched but not committed.
@@ -51,8 +52,9 @@ pub enum Action {
     /// The cluster must copy the primary's rows again, because the primary's journals were trimmed
     /// or an operator has discarded this cluster's rows.
     Reseed,
-    /// The cluster makes a complete request to the given cluster and gets its response. Unlike
-    /// `Receive`, this also transfers the directory of member clusters and reports removals.
+    /// The cluster sends a request to the given cluster and gets its response, in one step. Unlike
+    /// `Receive`, this also transfers the list of member clusters, and tells a removed cluster of
+    /// its removal.
     Contact(usize),
     Remove(usize),
     /// The cluster's journal grows by an entry that holds no commit.
@@ -77,13 +79,13 @@ pub fn digest(value: impl Hash) -> u64 {
 pub struct World {
     pub(super) clusters: Vec<Rc<Cluster>>,
     pub(super) budget: Budget,
-    /// The last copy that an operator made of each cluster's data directory. Empty unless this
-    /// model allows removing standbys or replacing data directories.
+    /// The last copy that an operator made of each cluster's data directory. The list is empty
+    /// unless this run of the model may remove standbys or replace data directories.
     pub(super) copies: Vec<Option<Rc<Cluster>>>,
     pub(super) has_removal: bool,
     pub(super) replaced: u8,
     acknowledged: Rows,
-    /// For each write, the previous write of the primary that made it.
+    /// For each write, the write that preceded it on the same primary.
     parents: Vec<Option<u8>>,
     exported: Rows,
     timelines: Vec<TimelineId>,
@@ -103,7 +105,8 @@ pub fn spend(left: &mut u8) -> Option<()> {
 }
 
 impl World {
-    /// A primary, and seeded standbys that have applied its first write.
+    /// Creates a model of `count` clusters: one primary, and standbys that have copied its rows and
+    /// applied its first write.
     pub fn new(count: usize, budget: Budget) -> World {
         let id = |index: usize| Uuid::from_u128(index as u128 + 1);
         let step = if budget.replacements > 0 { COARSE_STEP } else { 1 };
@@ -128,8 +131,8 @@ impl World {
         world
     }
 
-    /// Simulates closed connections: drops all announcements that are still in the network, except
-    /// the last one of each cluster.
+    /// Simulates closed connections: drops the state announcements between clusters that are still
+    /// in the network, except the last one of each cluster.
     pub(super) fn end_connections(&mut self) {
         for cluster in &mut self.clusters {
             let announced = &mut Rc::make_mut(cluster).announced;
@@ -171,8 +174,9 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // Wipe a data directory only if this is the last replacement that the budget allows, so
-            // that most simulations still have data to roll back before that.
+            // A simulation may replace data directories only a limited number of times. Wipe one
+            // only as the last of these replacements, so that the earlier ones still have data to
+            // roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
@@ -243,8 +247,8 @@ impl World {
         world
     }
 
-    /// Finds the primary of `timeline`, if it accepts requests from the cluster `own`. Where this
-    /// returns `None`, a real standby would report an error.
+    /// Finds the cluster that is the primary of `timeline`, if it accepts requests from the cluster
+    /// `own`. In the cases in which this returns `None`, a real standby would report an error.
     fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
         let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
         let source = &*self.clusters[at];
@@ -268,9 +272,9 @@ impl World {
                     Some(Verdict::Diverged) if !own.state.has_diverged() => {
                         Some(self.with(at, |own| own.commit(own.state.diverged(), &[])))
                     }
-                    // The standby needs commits of an ended timeline and cannot get them. This
-                    // models its wait for the former primary timing out, after which it seeds
-                    // again.
+                    // The standby needs commits of a former primary and cannot get them. This
+                    // models the timeout of its wait for that primary, after which it copies all
+                    // rows again.
                     _ if until.is_some() => self.seed(at),
                     _ => None,
                 }
@@ -283,7 +287,8 @@ impl World {
     fn seed(&self, at: usize) -> Option<World> {
         let own = &self.clusters[at];
         let (source, primary) = self.source_of(own, own.state.timeline())?;
-        // The real standby contacts the primary before seeding, and so knows its timeline.
+        // A real standby contacts the primary before it copies the rows, and so already knows the
+        // primary's timeline. Require that here too.
         let leads = primary.state.is_writable() && primary.state.timeline() == own.state.timeline();
         let seeding = own.state.begin_seeding().filter(|_| leads)?;
         let mut position = primary.position();
@@ -344,8 +349,8 @@ impl World {
         self.clusters.iter().map(|one| &**one).filter(|one| !one.is_read_only).collect()
     }
 
-    /// The cluster that the standby `own` streams from, if `own` is on that cluster's current
-    /// timeline and has not diverged.
+    /// The primary that the standby `own` streams from; `None` if `own` has diverged from it or
+    /// still needs commits of an earlier primary.
     fn followed_by(&self, own: &Cluster) -> Option<&Cluster> {
         let Step::Stream { from, until: None } = own.state.next_step() else { return None };
         let (_, source) = self.source_of(own, from.timeline)?;
@@ -447,7 +452,7 @@ impl World {
                 return Err("the clusters have not converged".to_owned());
             }
             // Check that every acknowledged write was either kept or exported as lost. Skip the
-            // check if concurrent failovers created competing timelines, because only the primary
+            // check if concurrent failovers created competing primaries, because only a primary
             // that a failover replaced exports its lost writes.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();

@@ -19,11 +19,11 @@ use crate::wire::{self, Message, Subscription};
 /// How long a standby waits for the next message from the primary. The primary sends many
 /// heartbeats within this time.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// While the primary commits no writes, a standby stores its checkpoint at this interval, so that
-/// the primary can trim its journals.
+/// While the primary commits no writes, a standby stores its position in the commit stream at this
+/// interval, so that the primary can trim its journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
-/// If a standby still needs commits of an earlier timeline, it waits this long for that timeline's
+/// If a standby still needs commits that a former primary made, it waits this long for that former
 /// primary. After that it copies all rows from the current primary.
 const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 
@@ -31,8 +31,8 @@ const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
-    /// The number of consecutive `Trimmed` errors. Each retry starts with a different node of the
-    /// primary.
+    /// How many times in a row the primary has answered that the journal entries that this standby
+    /// needs were trimmed. Each retry starts with a different node of the primary.
     trimmed: usize,
 }
 
@@ -83,9 +83,9 @@ impl Replication {
         let Err(error) = self.apply_stream(from, until, round, failures).await else {
             return Ok(());
         };
-        // If this standby is known to have diverged, keep reporting that. A primary with trimmed
-        // journals can no longer detect the divergence, and seeding again would discard the commits
-        // that only this standby has.
+        // If this standby is known to have diverged from the primary, keep reporting that error. A
+        // primary with trimmed journals can no longer detect the divergence, and copying its rows
+        // again would discard the commits that only this standby has.
         let error = match error {
             Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
                 Error::Diverged
@@ -116,8 +116,9 @@ impl Replication {
         round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        // Take over now if the switchover's marker is already applied. The node that applied it may
-        // have crashed before it made this cluster the primary.
+        // Become the primary now if this standby has already applied the commit by which the
+        // primary stopped writes for the switchover. The node that applied that commit may have
+        // crashed before it made this cluster the primary.
         self.take_over_if_marked().await?;
         let source = stored.timeline.primary;
         let subscription =
@@ -176,9 +177,9 @@ impl Replication {
         }
     }
 
-    /// Commits `changes` and moves the standby's checkpoint from `from` to `to`. Returns `false` if
-    /// the checkpoint is not at `to` afterwards, because it has advanced into the next timeline or
-    /// another node has moved it.
+    /// Commits `changes`, and in the same transaction moves the standby's stored position (its
+    /// checkpoint) from `from` to `to`. Returns `false` if the position is not `to` afterwards,
+    /// because it has advanced into the next primary's history or another node has moved it.
     async fn commit_batch(
         &self,
         changes: &Changes,

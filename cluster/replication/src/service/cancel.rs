@@ -16,7 +16,7 @@ use crate::wire::{Header, Request};
 
 /// The longest time that a client's cancel request waits for delivery to other clusters.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A cancel request is not forwarded to a cluster that has sent no summary for this long.
+/// A cancel request is not forwarded to a cluster from which no status has arrived for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Delivers a process id and a cancel key to the right node of this cluster.

@@ -30,8 +30,8 @@ const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.
 const STALL: Duration = Duration::from_secs(2);
-/// The lowest RPO limit that can be set. With a lower one, the interval between heartbeats alone
-/// would exceed the limit and pause commits.
+/// The lowest limit on standby lag (the recovery point objective, RPO) that can be set. With a
+/// lower one, the interval between heartbeats alone would exceed the limit and pause commits.
 const MIN_RPO_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
@@ -122,8 +122,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the replication record, or `None` if this cluster is the primary. A primary first
-    /// contacts the other clusters, in case one of them has replaced it.
+    /// Returns this cluster's replication state, or `None` if this cluster is the primary. A
+    /// primary first contacts the other clusters, in case one of them has replaced it.
     async fn unless_primary(&self) -> Option<Arc<Record>> {
         if self.service.record()?.state.next_step() == Step::Lead {
             self.service.contact_all(CONTACT_LIMIT).await;
@@ -321,8 +321,8 @@ impl Run<'_> {
         })
     }
 
-    /// Applies `change` to the primary's directory of member clusters, unless this is a dry run or
-    /// `change` returns `None`.
+    /// Applies `change` to the primary's list of member clusters. Stores nothing if this is a dry
+    /// run or `change` returns `None`.
     async fn change_directory(
         &self,
         change: impl Fn(&Record) -> Result<Option<crate::directory::Directory>> + Sync,
@@ -396,8 +396,8 @@ impl Run<'_> {
             }
             ClusterRole::Standby | ClusterRole::Fenced => {}
         }
-        // Require a reachable primary: without one, discarding the checkpoint would only make a
-        // failover impossible.
+        // Require a reachable primary. Without one, the standby would give up its position in the
+        // commit stream but could not copy the rows again, and so could no longer fail over.
         let primary = record.state.timeline().primary;
         self.retry(|| service.contact(primary, false)).await?;
         if self.command.dry_run {
@@ -415,8 +415,8 @@ impl Run<'_> {
 }
 
 /// Builds the notes that are appended to the report of a failover. They say whether another standby
-/// was a better candidate, whether the old primary is reachable, or whether this cluster was
-/// removed from its global database.
+/// was a better candidate, whether the old primary is reachable, or whether an operator had removed
+/// this cluster as a standby.
 fn failover_notes(
     record: &Record,
     replies: &[(Uuid, Result<Summary>)],

@@ -6,8 +6,9 @@ use tokio::sync::watch;
 
 use crate::store::Record;
 
-/// The epoch in which the cluster accepts writes; `None` if it is read-only. A cluster without a
-/// record has never had a standby, and is in epoch 1.
+/// The epoch in which the cluster accepts writes; `None` if it is read-only. Each switchover or
+/// failover starts a new epoch. A cluster without stored replication state has never had a standby,
+/// and is in epoch 1.
 fn writable_epoch(record: Option<&Record>) -> Option<u64> {
     record
         .map_or(Some(1), |record| record.state.is_writable().then(|| record.state.timeline().epoch))

@@ -1,8 +1,9 @@
-//! The exchange of announcements between clusters, which drives every change of role.
+//! Clusters periodically exchange summaries of their state. This exchange drives every change
+//! between primary and standby.
 //!
 //! A standby contacts its primary, which forwards the summaries of the other clusters. A cluster
-//! without a recent summary is contacted directly; that is how a replaced primary learns of its
-//! successor.
+//! from which there is no recent summary is contacted directly; that is how a replaced primary
+//! learns of its successor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +26,12 @@ use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire::{self, Description, Exchanged, Header, Request};
 
-/// A cluster is contacted directly if its last summary is older than this.
+/// A cluster is contacted directly if its last status summary, which the primary normally relays,
+/// is older than this.
 const SILENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// One in this many periodic exchanges with a cluster also asks for the summaries that it has of
-/// the other clusters.
+/// A cluster periodically exchanges status summaries with another cluster. One in this many
+/// exchanges also asks for that cluster's summaries of all other clusters.
 const RELAY_EVERY: u32 = 3;
 
 pub(super) struct PeerService(pub Arc<Replication>);
@@ -66,23 +68,23 @@ impl Service for PeerService {
     }
 }
 
-/// Applies a peer's summary to the record, and returns the new record; `None` if nothing changes.
-/// `check` is as for [`State::receive`].
+/// Updates this cluster's replication state `record` with the status summary of another cluster.
+/// Returns the new state; `None` if nothing changes. `check` is as for [`State::receive`].
 pub fn receive(
     record: &Record,
     peer: &Summary,
     check: Option<ForkCheck>,
 ) -> Result<Option<Record>> {
-    // Reject a message from a cluster that was removed from the global database, unless the sender
-    // is this cluster's primary. A removed standby can be the primary if it was promoted and this
-    // cluster followed it before learning of the removal.
+    // Reject a message from a cluster that an operator has removed, unless the sender is this
+    // cluster's primary. A removed standby can be the primary if it was promoted and this cluster
+    // followed it before learning of the removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // Add the peer to the directory of member clusters before handling its switchover request,
-    // which stops writes. A peer with a later timeline need not be in the directory, because this
-    // cluster follows it in any case.
+    // Add the peer to the list of member clusters before handling its switchover request, which
+    // stops writes. A peer that knows of a later primary need not be in the list, because this
+    // cluster follows that primary in any case.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -94,9 +96,9 @@ pub fn receive(
     Ok(record.state.receive(&peer.announcement, check).map(|state| record.with_state(state)))
 }
 
-/// Whether another cluster still acts as the primary of an earlier timeline. Such a cluster must be
-/// told about the current timeline even if it was removed from the global database, or it would go
-/// on accepting writes.
+/// Whether another cluster still acts as the primary although a later primary has replaced it. Such
+/// a cluster must be told about the current primary even if an operator has removed it from the
+/// list of clusters, or it would go on accepting writes.
 pub fn is_replaced_primary(record: &Record, peer: &Announcement) -> bool {
     let earlier = record.state.history().iter().rev().skip(1);
     matches!(peer.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -111,8 +113,9 @@ impl Replication {
                 "node {node} serves no SQL; use the address of one that does"
             )));
         }
-        // Refuse in a copied data directory. It must not store a replication record under its
-        // temporary cluster id, because that id would no longer match after `node confirm-move`.
+        // Refuse if this node runs on a copy of another cluster's data directory. The copy has a
+        // temporary cluster id, and replication state stored under that id would no longer match
+        // after `quorate node confirm-move`.
         if self.config.is_copy || self.has_inherited_record() {
             return Err(Error::refused(super::COPY_ADVICE));
         }
@@ -194,8 +197,8 @@ impl Replication {
         Record { state, directory: Directory::new(self.global_id()) }
     }
 
-    /// Makes this cluster the first primary of a global database by storing its first replication
-    /// record. Does nothing if the cluster already has a record.
+    /// Stores this cluster's first replication state, which makes it a primary that can have
+    /// standbys. Does nothing if the cluster already has such state.
     pub(super) async fn become_global(&self) -> Result<()> {
         if !self.is_global() {
             wire::check_versions(self.active_version(), ClusterVersion::LATEST)?;
@@ -229,9 +232,9 @@ impl Replication {
         }
         checked?;
         self.become_global().await?;
-        // Add this cluster to the directory before replying. Otherwise the first standby would
-        // store a directory without the primary's addresses, and would not know them after a
-        // restart.
+        // Add this cluster to the list of member clusters before replying. Otherwise the first
+        // standby would store a list without the primary's addresses, and would not know them after
+        // a restart.
         let is_unlisted =
             |record: &Arc<Record>| !record.directory.members().contains_key(&self.cluster_id());
         if let Some(record) = self.record().filter(is_unlisted) {
@@ -248,7 +251,8 @@ impl Replication {
         })
     }
 
-    /// Processes a summary that came directly from its cluster. Returns the record afterwards.
+    /// Processes a status summary that came directly from the cluster that it describes. Returns
+    /// this cluster's replication state afterwards.
     async fn receive_summary(&self, peer: Summary) -> Result<Arc<Record>> {
         let current = || self.record().ok_or_else(|| Error::unavailable("the node is starting"));
         let before = current()?;
@@ -267,9 +271,10 @@ impl Replication {
                 None => None,
             };
             self.update(Changes::NONE, |record, _| {
-                // `check` is the result for the fork that was found with the cached replication
-                // record. If the current record yields another fork, ignore `check`; the next
-                // exchange checks that fork.
+                // `check` says whether this cluster's journals contain `fork`, the position at
+                // which the peer took over. `fork` was computed from the cached replication state.
+                // If the current state yields another position, ignore `check`; the next exchange
+                // checks that position.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })
@@ -278,8 +283,8 @@ impl Replication {
         current()
     }
 
-    /// The node-to-node addresses of a cluster's SQL nodes. For the nil id, the addresses given
-    /// with `--standby-of`.
+    /// The node-to-node addresses of those nodes of `cluster` that serve SQL. If `cluster` is the
+    /// nil UUID, returns the addresses given with `--standby-of`.
     pub(super) fn addresses(&self, cluster: Uuid) -> Vec<String> {
         let Some(record) = self.record().filter(|_| !cluster.is_nil()) else {
             return self.config.upstream.clone();
@@ -294,7 +299,8 @@ impl Replication {
         self.links.lock().entry(cluster).or_default().clone()
     }
 
-    /// Exchanges summaries with a cluster, and returns that cluster's.
+    /// Sends this cluster's status summary to another cluster, and returns the summary that it
+    /// replies with.
     pub(super) async fn contact(&self, cluster: Uuid, wants_others: bool) -> Result<Summary> {
         let record = self.record().ok_or_else(|| Error::unavailable("the node is starting"))?;
         if record.is_removed() {
@@ -359,8 +365,9 @@ impl Replication {
         record.others().filter(is_due).chain(upstream).collect()
     }
 
-    /// Runs the periodic work of the node that coordinates replication: contacting other clusters
-    /// and maintaining the replication record.
+    /// Periodically contacts the other clusters and updates this cluster's stored replication
+    /// state. The work is done only while this node is the one that coordinates replication for its
+    /// cluster.
     pub(super) async fn coordinate(self: Arc<Self>) {
         for round in (0..RELAY_EVERY).cycle() {
             if let Some(record) = self.record().filter(|_| self.is_coordinator()) {
@@ -389,8 +396,8 @@ impl Replication {
         }
     }
 
-    /// Cancels a switchover request whose deadline has passed. On a primary, also keeps its own
-    /// addresses current in the directory of member clusters.
+    /// Cancels a switchover request whose deadline has passed. On a primary, this also updates the
+    /// primary's own addresses in the list of member clusters.
     async fn maintain(&self, record: &Record) -> Result<()> {
         if record.state.expire(self.now()).is_some() {
             self.transition(|state, _| state.expire(self.now())).await?;

@@ -1,5 +1,5 @@
-//! Writes the transactions that a fenced primary committed after the fork to files, before its rows
-//! are overwritten.
+//! Exports the transactions that a former primary lost in a failover to files, before its rows are
+//! overwritten with the new primary's.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -16,17 +16,19 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Renders the commits that a former primary lost in a failover (those after the fork) as JSON and
-/// SQL. It is given all of them in two passes, each in commit order.
+/// Renders the commits that a former primary lost in a failover as JSON and SQL. It is given all of
+/// them twice, each time in commit order.
 pub trait LostCommits {
-    /// Called for each commit in the first pass, before any output is written.
+    /// Called once for each lost commit in a first pass over all of them, before any output is
+    /// written.
     fn survey(&mut self, commit: &DecidedTransaction) -> std::result::Result<(), String>;
 
     /// The first lines of the SQL script.
     fn script_header(&self) -> &str;
 
-    /// The second pass over the lost commits: writes one commit as JSON lines and as SQL
-    /// statements. Returns `false` for an internal commit, which is not counted as lost.
+    /// Writes one commit that was lost in a failover, as JSON lines and as SQL statements. It is
+    /// called in the second pass over the lost commits. Returns `false` for an internal commit,
+    /// which is not counted as lost.
     fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -35,8 +37,8 @@ pub trait LostCommits {
     ) -> std::result::Result<bool, String>;
 }
 
-/// A function that starts an export of lost commits. Its arguments are the timestamp of the fork
-/// and a folder for temporary files.
+/// A function that starts an export of the commits that were lost in a failover. Its arguments are
+/// the timestamp after which commits were lost, and a folder for temporary files.
 pub type Describer = Arc<
     dyn Fn(Timestamp, &Path) -> std::result::Result<Box<dyn LostCommits>, String> + Send + Sync,
 >;

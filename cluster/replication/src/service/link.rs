@@ -26,7 +26,7 @@ pub(super) struct Link {
     pub periodic: tokio::sync::Mutex<()>,
 }
 
-/// An open stream. Dropping it closes its connection.
+/// An open stream of messages from another cluster. Dropping it closes its connection.
 pub(super) struct Subscribed {
     pub sender: StreamSender,
     pub inbox: Inbox,
@@ -77,8 +77,8 @@ impl Link {
     }
 }
 
-/// Opens a stream from another cluster on a dedicated connection. The addresses are tried starting
-/// at index `first`.
+/// Opens a stream of messages from another cluster, on a dedicated connection. The addresses are
+/// tried starting at index `first`.
 pub(super) async fn subscribe(
     config: &TransportConfig,
     addresses: &[String],
@@ -92,7 +92,7 @@ pub(super) async fn subscribe(
     Ok(Subscribed { sender: stream.sender, inbox, _connection: connection })
 }
 
-/// Asks the cluster at an address which global database it belongs to.
+/// Asks the cluster at `address` which global database (a primary and its standbys) it belongs to.
 pub async fn describe(config: &TransportConfig, address: &str) -> Result<Description> {
     Link::default().call(config, &[address.to_owned()], &Request::Describe).await
 }

@@ -1,10 +1,11 @@
-//! How a standby learns that it was removed from the global database, and what it then stores.
+//! How a standby learns that an operator has removed it, and what it then stores.
 //!
 //! The primary notifies the standby, and every cluster that knows of the removal refuses the
-//! standby's requests. The standby then marks itself as removed in its own directory of member
-//! clusters. From then on it contacts no other cluster, and a failover gives it a new global id. If
-//! it was promoted before it learned of the removal, it takes the new global id once every other
-//! cluster has refused it.
+//! standby's requests. The standby then marks itself as removed in its own list of member clusters.
+//! From then on it contacts no other cluster. If it fails over, it starts a separate global
+//! database with a new global id (the id that a primary and its standbys share). If it was promoted
+//! before it learned of the removal, it takes the new global id once every other cluster has
+//! refused it.
 
 use std::collections::BTreeSet;
 
@@ -20,10 +21,10 @@ use crate::state::Step;
 use crate::store::Record;
 use crate::wire::{Header, Request};
 
-/// Returns the replication record to store when the cluster `informant` reports that this cluster
-/// was removed from the global database; `None` if nothing changes. A nil `informant` is the
-/// cluster at the `--standby-of` address. `informants` are all clusters that have reported the
-/// removal.
+/// Returns the replication state to store when the cluster `informant` reports that an operator has
+/// removed this cluster as a standby; `None` if nothing changes. If `informant` is the nil UUID, it
+/// is the cluster at the `--standby-of` address. `informants` are all clusters that have reported
+/// the removal.
 pub fn after_removal(
     record: &Record,
     informant: Uuid,
@@ -34,10 +35,11 @@ pub fn after_removal(
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // This cluster was promoted before it learned of its removal. Take a new global id only if
-        // all other clusters have reported the removal: a cluster that has not may already follow
-        // this one, and will then fence the old primary. If this cluster failed over during its own
-        // switchover, it is itself the old primary, so no report from the old primary is needed.
+        // This cluster became the primary before it learned that it had been removed. It starts a
+        // separate global database (a new global id) only if all other clusters have reported the
+        // removal. A cluster that has not reported it may already follow this one, and will then
+        // make the old primary stop writing. If this cluster failed over during its own switchover,
+        // it is itself the old primary, so no report from the old primary is needed.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())
@@ -45,15 +47,15 @@ pub fn after_removal(
         let own = Directory::new(new_global_id).for_new_primary(timeline);
         return was_removed_first.then(|| record.with_directory(own));
     }
-    // Ignore a removal that a former primary reports, because that cluster may not know that it was
-    // replaced.
+    // Ignore the report of this cluster's removal if it comes from a former primary, which may not
+    // know that it was replaced.
     let may_be_replaced = informant != timeline.primary
         && state.history().iter().any(|one| one.id.primary == informant || informant.is_nil());
     (!may_be_replaced && !record.is_removed() && !is_mutated(Mutation::ForgetRemoval))
         .then(|| record.with_directory(directory.without(state.cluster(), timeline)))
 }
 
-/// Handles a report from `informant` that this cluster was removed.
+/// Handles a report from the cluster `informant` that this cluster was removed as a standby.
 pub(super) async fn store(service: &Replication, informant: Uuid) -> Result<()> {
     let global_id = Uuid::new_v4();
     let informants = {
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn standby_promoted_after_its_removal_takes_a_new_global_id() {
+    fn standby_promoted_after_its_removal_becomes_an_independent_database() {
         let record = promoted(&standby(Uuid::from_u128(2)));
         assert_eq!(removed_by(&record, OTHER), None);
         let next = removed_by(&record, PRIMARY).expect("it leaves");

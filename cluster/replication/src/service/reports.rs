@@ -1,6 +1,6 @@
-//! Status reports between the nodes of one cluster. The nodes use them to elect the one node that
-//! coordinates replication, and to learn each other's readiness and the latest summaries of other
-//! clusters.
+//! Status reports between the nodes of one cluster. The nodes use them to choose the one node that
+//! coordinates replication, to learn whether the others are ready, and to share the latest status
+//! of other clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ struct Presence {
     is_ready: bool,
     can_coordinate: bool,
     reader_addr: Option<String>,
-    /// The timeline and role in the reporting node's cached copy of the replication record.
+    /// The current timeline (which identifies the primary) and this cluster's role, according to
+    /// the reporting node's cached replication state.
     seen: Option<(TimelineId, ClusterRole)>,
 }
 
@@ -48,7 +49,8 @@ struct Report {
     /// How far the standby has applied the primary's commits, and its current error. Only the node
     /// that coordinates replication sends them.
     applier: Option<(Option<Progress>, Option<Error>)>,
-    /// The replication record. It is sent only to a witness, which does not store it.
+    /// The cluster's stored replication state. It is sent only to a witness node, which has no rows
+    /// to read it from.
     record: Option<Record>,
 }
 
@@ -171,8 +173,9 @@ impl Replication {
                 self.publish(record);
             }
         } else if may_be_behind {
-            // Wait for the reported change before reading the replication record again. Without a
-            // waiting reader, the local watermark might not advance to that change.
+            // Wait for the reported change to be applied here before reading the stored replication
+            // state again. The wait is needed because the local watermark might not advance to that
+            // change unless a reader asks for it.
             let service = self.clone();
             runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())
@@ -180,8 +183,8 @@ impl Replication {
         }
     }
 
-    /// Waits until the other nodes that are up have seen this node's timeline and role, or `limit`
-    /// has passed.
+    /// Waits until the other nodes that are up have seen the same primary and the same role of this
+    /// cluster as this node, or until `limit` has passed.
     pub(super) async fn until_nodes_see_role(&self, limit: Duration) {
         let agree = || {
             let (own, now, memory) = (self.presence().seen, self.uptime(), self.memory.lock());
@@ -209,8 +212,8 @@ impl Replication {
             let is_own = record.node == membership.node_id();
             let report = memory.local_peers.reports.get(&record.node);
             let presence = if is_own { Some(&own) } else { report.map(|(presence, _)| presence) };
-            // A node of release 0.1.0 sends no reports, so having none does not mean that the node
-            // is down.
+            // Count a node from which there is no report as up, because nodes of release 0.1.0 send
+            // no reports.
             let is_up = record.state == NodeState::Member
                 && membership.is_reachable(record.node)
                 && report.is_none_or(|(_, at)| now < *at + NODE_TIMEOUT);

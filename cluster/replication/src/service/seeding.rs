@@ -2,9 +2,9 @@
 //! It is used for a new standby, one that fell too far behind or has diverged, and a former
 //! primary.
 //!
-//! The standby sends a digest of each page of its rows, and the primary answers with the rows of
-//! the pages that differ. Repeating an interrupted run therefore transfers little. The changes are
-//! ordinary commits, and reach every node of the standby.
+//! The standby sends a hash of each page of its rows, and the primary answers with the rows of the
+//! pages that differ. Repeating an interrupted seeding therefore transfers little. The standby
+//! writes the rows with ordinary commits, so they reach all of its nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Range, Subscription};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long seeding waits for the standby's other nodes to stop serving SQL before it changes the
-/// first row.
+/// Before a standby copies the primary's rows (seeding), it waits at most this long for its other
+/// nodes to stop serving SQL.
 const SQL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Rows = Vec<(Bytes, Bytes)>;
@@ -53,7 +53,8 @@ fn hash(rows: &Rows) -> u128 {
     hasher.digest128()
 }
 
-/// The replicated rows of a range at one timestamp, page by page.
+/// Reads the rows of a key range that are replicated to standbys, as of timestamp `tau`, one page
+/// at a time.
 struct Pages {
     storage: Arc<dyn ReadStorage>,
     tau: Timestamp,
@@ -71,7 +72,8 @@ impl Pages {
             tau: self.tau,
             direction: Direction::Ascending,
             filter: None,
-            // Setting any limit keeps the scan from filling the row cache.
+            // A scan with a limit does not fill the row cache, so set a limit that is never
+            // reached.
             limit: Some(u64::MAX),
         };
         let (rows, rest) = blocking(move || {
@@ -103,14 +105,15 @@ impl Replication {
         Pages { storage: self.store.source.rows.clone(), tau, left: Some(range) }
     }
 
-    /// The primary's side of seeding.
+    /// Sends the primary's rows to a standby that needs a full copy of them (seeding).
     pub(super) async fn send_rows(
         &self,
         sender: &mut StreamSender,
         inbox: &mut Inbox,
     ) -> Result<()> {
         // Make an empty commit, and store its transaction id in the stream position that is sent
-        // with the rows. The id later shows whether the standby is on this cluster's history.
+        // with the rows. Looking up this id later shows whether the standby has diverged from this
+        // cluster, for example after a rollback of this cluster's data directory.
         let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
@@ -145,8 +148,8 @@ impl Replication {
         }
     }
 
-    /// Runs the standby's side of seeding. The standby's existing rows are not changed until the
-    /// primary has answered.
+    /// Copies the primary's rows to this standby (seeding). The standby's existing rows are not
+    /// changed until the primary has answered.
     pub(super) async fn seed(&self, seen: &Record, round: usize) -> Result<()> {
         let (primary, reason) = (seen.state.timeline().primary, seen.state.next_step());
         self.contact(primary, false).await?;
@@ -176,8 +179,9 @@ impl Replication {
         Ok(pages.next(0).await?.is_none_or(|(_, rows)| rows.is_empty()))
     }
 
-    /// Records that seeding begins, and returns the number that identifies this seeding. Fails if
-    /// the replication state's next step is no longer `reason`.
+    /// Records that this standby begins a full copy of the primary's rows (seeding), and returns
+    /// the number that identifies the copy. Fails if the replication state has changed, so that its
+    /// next step is no longer `reason`.
     async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
             let record = record.filter(|record| record.state.next_step() == *reason);
@@ -227,8 +231,8 @@ impl Replication {
                 Message::End => return self.write_seed(run, &mut changes).await,
                 _ => return Err(wire::unexpected()),
             };
-            // The primary sends ranges that lie within one of the pages for which this standby sent
-            // a digest, so the local rows of the range fit in memory.
+            // The local rows of this range fit in memory, because the primary sends only ranges
+            // that lie within one of the pages that this standby has read and hashed.
             let own = self.pages(range, tau).next(usize::MAX).await?;
             let mut own: BTreeMap<Bytes, Bytes> =
                 own.into_iter().flat_map(|(_, rows)| rows).collect();
@@ -244,8 +248,9 @@ impl Replication {
         }
     }
 
-    /// Loads the latest rows from the `--seed-from` archive. Returns the checkpoint of those rows
-    /// if streaming from the primary can continue there.
+    /// Loads the latest rows from the `--seed-from` archive into this standby. Returns the position
+    /// of those rows in the primary's commit stream, if streaming from the primary can continue
+    /// there.
     async fn load_archive(&self, run: u64) -> Result<Option<Checkpoint>> {
         let Some((location, key_file)) = self.config.seed_archive.clone() else { return Ok(None) };
         let (sender, mut pages) = mpsc::channel::<Rows>(4);
@@ -272,8 +277,8 @@ impl Replication {
         let record = self.record().ok_or_else(superseded)?;
         let timeline =
             record.state.history().last().filter(|timeline| timeline.id.primary == owner);
-        // The archive must end within the current timeline. That always holds for the first
-        // timeline, which includes everything that the cluster wrote before it had standbys.
+        // The archive must end after the current primary took over. That always holds for the first
+        // primary, whose history includes everything that it wrote before it had standbys.
         let continues =
             |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
                 timeline.fork.is_none() || tip.watermark >= timeline.start.watermark

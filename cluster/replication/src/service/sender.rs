@@ -24,9 +24,11 @@ use crate::wire::{self, Inbox, Message, Subscription};
 /// otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long after a commit the stream counts as busy.
+/// For this long after it has sent a commit, the primary reads its journals for a standby at the
+/// shorter `BUSY_INTERVAL`.
 const BUSY_FOR: Duration = Duration::from_millis(300);
-/// The timeout for the standby's next message, and for it to close the stream after the last one.
+/// How long the primary waits for the standby's next message, and for the standby to close the
+/// stream after the last message.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Replication {
@@ -58,8 +60,8 @@ impl Replication {
         }
     }
 
-    /// Fails unless `position`, which is a fork or the start of a timeline, is on the history in
-    /// this cluster's journals.
+    /// Fails unless `position` belongs to the history in this cluster's journals. `position` is a
+    /// point at which the primary role passed from one cluster to another.
     pub(super) async fn check_continues(&self, position: &StreamPosition) -> Result<()> {
         let record = self.record();
         let timelines = record.iter().flat_map(|record| record.state.history());
@@ -69,14 +71,17 @@ impl Replication {
         self.check_on_history(position, last_write).await
     }
 
-    /// Checks whether `fork`, the point at which a standby took over in a switchover, is on the
-    /// history in this cluster's journals.
+    /// Checks whether this cluster's journals still lead through `fork`, the position at which a
+    /// standby took over in a switchover. They may not if this cluster's data directory was rolled
+    /// back.
     pub(super) async fn check_fork(&self, fork: &Checkpoint) -> Result<ForkCheck> {
         match self.check_on_history(&fork.position, fork.last_write).await {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
-            // A switching primary's last state transition is its marker. If the fork has another
-            // marker, this cluster was rolled back and may have commits of its own.
+            // The journals are trimmed, so use the replication state instead. In a switchover, the
+            // primary's last change of that state is the commit that stopped writes. If the standby
+            // took over at another commit, this cluster was rolled back and may have commits that
+            // the new primary lacks.
             Err(Error::Trimmed) => match self.store.state_written_at()? {
                 Some(marker_at) if fork.ends_at(marker_at) => Ok(ForkCheck::Trimmed),
                 Some(_) | None => Ok(ForkCheck::Diverged),
@@ -85,9 +90,10 @@ impl Replication {
         }
     }
 
-    /// Fails unless `position` is on the history in this cluster's journals. `last_write` is the
-    /// timestamp of the last write in the checkpoint that contains `position`. It is at or after
-    /// the snapshot that the standby was seeded from.
+    /// Fails unless a standby's stream `position` belongs to the history in this cluster's
+    /// journals, that is, unless the standby has not diverged. `last_write` is the timestamp of the
+    /// last write that the standby has applied. It is at or after the snapshot from which the
+    /// standby copied its rows.
     async fn check_on_history(
         &self,
         position: &StreamPosition,
@@ -106,8 +112,8 @@ impl Replication {
         let mut verdict = judge().await?;
         if verdict == Verdict::Behind {
             // Make an empty commit to tell whether this node only lags or the whole cluster was
-            // rolled back. If `position` is on this cluster's history, the new commit comes after
-            // it, both by timestamp and in its journal.
+            // rolled back. If the standby's `position` belongs to this cluster's history, the new
+            // commit comes after it, both by timestamp and in its journal.
             let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
             verdict = match touched.commit {
                 Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,
@@ -147,8 +153,8 @@ impl Replication {
             self.check_header(header)?;
             wire::check_versions(self.active_version(), header.supported_version)?;
             self.store.reach(self.now()).await?;
-            // A checkpoint from before cluster version 3 lacks the journals' last commit timestamps
-            // (heads), so add them.
+            // A standby's position from before cluster version 3 lacks the timestamp of each
+            // journal's last commit, so add those timestamps.
             if self.store.lacks_heads(&cursor.1.end().position) {
                 let end = cursor.1.end().clone();
                 let position = self.store.with_heads(end.position.clone()).await?;
@@ -178,8 +184,8 @@ impl Replication {
                 let is_busy = Instant::now() < busy_until;
                 let pause = tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
                 let mut record = self.record.subscribe();
-                // End the pause early if the replication record changes, so that a switchover's
-                // marker is sent at once.
+                // End the pause early if the replication state changes, so that the commit which
+                // stops writes for a switchover reaches the standby at once.
                 tokio::select! {
                     () = pause => {}
                     _ = record.changed() => {}

@@ -1,5 +1,5 @@
-//! Advances sequences in the commit of a failover, past the values that lost transactions may have
-//! used.
+//! Advances all sequences as part of the commit that performs a failover, so that they skip the
+//! values that the old primary's lost transactions may have used.
 
 use protocol::Timestamp;
 use protocol::transaction::Write;

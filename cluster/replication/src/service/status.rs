@@ -1,5 +1,5 @@
-//! A node's view of its global database: the topology document and the status. Neither needs a
-//! quorum.
+//! Builds a node's view of the primary and its standby clusters: the topology document and the
+//! replication status. Both are available without a quorum.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub struct Status {
     pub is_copy: bool,
     /// The error that keeps this standby from following the primary, if any.
     pub error: Option<String>,
-    /// The number of transactions that this cluster lost in its last failover. Their file is on
-    /// `lost_transactions_node`.
+    /// The number of transactions that this cluster lost in its last failover. They were exported
+    /// to `lost_transactions_file` on the node `lost_transactions_node`.
     pub lost_transactions: Option<u64>,
     pub lost_transactions_file: Option<PathBuf>,
     pub lost_transactions_node: Option<u32>,
@@ -76,7 +76,8 @@ impl std::fmt::Display for Status {
 }
 
 impl Replication {
-    /// The time up to which a standby has every commit of its checkpoint's timeline.
+    /// The timestamp up to which this standby has applied every commit of the primary in whose
+    /// history its stored position lies.
     pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
         let stored = state.checkpoint()?;
         let progress = self
@@ -91,8 +92,8 @@ impl Replication {
         )
     }
 
-    /// Builds this cluster's summary for a peer. `known` is the latest timeline that the peer is
-    /// known to have reached.
+    /// Builds the status summary that this cluster sends to another cluster. `known` is the latest
+    /// timeline (one primary's history) that the other cluster is known to have reached.
     pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
         let complete = self.complete(&record.state);
         Summary {
@@ -140,9 +141,9 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // Do not show `Error::Removed` from memory: a removal is shown only once it is stored.
-            // An operator who sees it and then fails over can thus rely on the cluster getting a
-            // new global id.
+            // Report this cluster's removal only once it is stored durably, not while it is merely
+            // an error in memory. An operator who sees the removal and then fails over can thus
+            // rely on the cluster starting a separate global database, with a new global id.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());

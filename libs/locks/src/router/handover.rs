@@ -18,8 +18,8 @@ use crate::table::RowLocks;
 /// the locks. Two nodes can hand shards to each other, so without a limit the request could loop.
 const MAXIMUM_HOPS: u8 = 4;
 
-/// A move of one shard's row locks to its next leader, while the leader transfer is in progress.
-/// Drop this value when another node leads the shard or the transfer has failed.
+/// Represents the handover of one shard's row locks to its next leader, while the leader transfer
+/// is in progress. Drop this value when another node leads the shard or the transfer has failed.
 pub struct Departing {
     router: Arc<NodeRouter>,
     shard: ShardId,
@@ -48,8 +48,8 @@ pub struct CopiedLocks {
 }
 
 impl CopiedLocks {
-    /// Releases the copied locks at the shard's next leader, as if their leases had expired at
-    /// `now`. Locks that the same sessions request later are not affected.
+    /// Releases the locks that were copied to the shard's next leader, as if their leases had
+    /// expired at `now`. Locks that the same sessions request later are not affected.
     pub async fn release(self, now: Timestamp) {
         let mut calls = Vec::new();
         for (owner, last) in self.owners {
@@ -66,8 +66,9 @@ impl Drop for Departing {
         let (shard, leader) = (self.shard, network.leader(self.shard));
         let stays = leader == Some(network.own_node());
         server.end_departure(network.shards(), shard, stays);
-        // If the intended node did not become the leader, clear its copy of the locks. The stale
-        // copy would show waits that have ended, and so cause false deadlocks.
+        // If the intended node did not become the leader, clear the copy of the row locks that was
+        // sent to it. The stale copy would show waits that have ended, and so cause false
+        // deadlocks.
         if leader.is_some_and(|leader| leader != self.to)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -78,8 +79,8 @@ impl Drop for Departing {
 }
 
 impl NodeRouter {
-    /// Copies the shard's row locks to `to`, and rejects requests for them from now on. Needs
-    /// cluster version 3.
+    /// Copies the shard's row locks to its next leader `to`, and from now on rejects requests for
+    /// them on this node. Requires cluster version 3.
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);
@@ -136,8 +137,9 @@ impl NodeRouter {
     async fn forward(&self, successors: Vec<(ShardId, u32)>, request: Request) {
         let mut nodes = Vec::new();
         for (shard, node) in successors {
-            // Wait until the locks have been copied, so that the release does not arrive before
-            // them. The channel signals this by closing, so the error is expected.
+            // Wait until the locks have been copied to the next leader, so that the release does
+            // not arrive there before them. The channel signals this by closing, so the error is
+            // expected.
             let copy = self.copies.lock().get(&shard).cloned();
             if let Some(mut sent) = copy {
                 let _ = sent.changed().await;

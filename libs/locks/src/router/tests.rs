@@ -1,4 +1,5 @@
-//! Row locks in planned leader transfers between three routers.
+//! Tests that row locks move to a shard's new leader in a planned leader transfer, on a cluster of
+//! three nodes.
 
 use std::sync::{OnceLock, Weak};
 
@@ -176,7 +177,7 @@ async fn releasing_locks_copied_to_next_leader_affects_only_the_chosen_sessions(
 }
 
 #[test]
-fn oversized_lock_handover_omits_sessions_with_the_most_locks() {
+fn leader_transfer_omits_sessions_with_the_most_row_locks_when_over_size_limit() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
     old.acquire(&request(owner(1), "abcdefgh", Wait::No));
     old.acquire(&request(owner(2), "xy", Wait::No));

@@ -82,7 +82,7 @@ impl Lock {
     }
 }
 
-/// A key that an owner holds or waits for, with the sequence number of its request.
+/// A key that a session has locked or waits for, with the sequence number of the lock request.
 #[derive(Clone, Debug)]
 struct RequestedKey {
     sequence: u64,
@@ -92,7 +92,8 @@ struct RequestedKey {
 /// The locks that one session holds or waits for. They share one lease.
 #[derive(Clone, Debug, Default)]
 struct OwnerLocks {
-    /// The keys that the owner holds, in ascending order of their requests' sequence numbers.
+    /// The keys that the session has locked, in ascending order of their requests' sequence
+    /// numbers.
     held: Vec<RequestedKey>,
     waiting: Option<RequestedKey>,
 }
@@ -110,7 +111,7 @@ pub struct LockTable {
     /// Each session's lease. Its expiry time is a value of the counter `ticks`.
     leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
-    /// Owners whose wait has ended.
+    /// The sessions whose wait for a lock has ended, and which have not been woken yet.
     woken: Vec<Owner>,
     ticks: u64,
     lease_ticks: u64,
@@ -141,7 +142,7 @@ impl LockTable {
         LockTable { lease_ticks, ..self }
     }
 
-    /// The last tick that a lease survives if it is renewed now.
+    /// The last timer tick at which a lease that is renewed now will still be valid.
     fn lease_end(&self) -> u64 {
         self.ticks.saturating_add(self.lease_ticks.saturating_sub(1))
     }
@@ -150,8 +151,8 @@ impl LockTable {
         self.held_bytes
     }
 
-    /// Returns the owners whose wait has ended since the last call. Each must repeat its request to
-    /// learn whether it got the lock.
+    /// Returns the sessions whose wait for a lock has ended since the last call. Each must repeat
+    /// its request to learn whether it got the lock.
     pub fn take_woken(&mut self) -> Vec<Owner> {
         std::mem::take(&mut self.woken)
     }
@@ -214,8 +215,8 @@ impl LockTable {
         if was_waiting.is_some() {
             self.leave_queue(claim.owner, &key);
         } else if lock.waiter(claim.owner).is_some() {
-            // The owner is also queued for this key in another mode. Now that it is a holder, it
-            // need not wait behind other waiters, so that request may be granted.
+            // The session is also queued for this key in another mode. Now that it holds a lock on
+            // the key, it need not wait behind other waiters, so its queued request may be granted.
             self.grant_waiters(key);
         }
     }
@@ -234,8 +235,8 @@ impl LockTable {
             Some(known) => *known = waiter,
             None => return lock.queue.push(waiter),
         }
-        // The new request has replaced the owner's earlier one in the queue. If its mode is weaker,
-        // the waiters behind it may no longer be blocked.
+        // The new request has replaced the session's earlier one in the queue. If the new mode is
+        // weaker, the waiters behind it may no longer be blocked.
         self.grant_waiters(key.clone());
     }
 
@@ -246,7 +247,7 @@ impl LockTable {
         self.grant_waiters(key.clone());
     }
 
-    /// Whether `from` waits for `to`, directly or through other owners.
+    /// Whether session `from` waits for session `to`, directly or through other sessions.
     fn waits_for(&self, from: Owner, to: Owner) -> bool {
         let holders = |owner| {
             let wait = self.wait_of(owner).into_iter();
@@ -313,8 +314,9 @@ impl LockTable {
         self.leases.renew(owner, self.lease_end());
     }
 
-    /// Advances the tick count, releases the locks of expired leases, and returns their owners.
-    /// `now` is recorded as the latest time at which these owners may have committed.
+    /// Advances the tick count, releases the locks of the sessions whose leases have expired, and
+    /// returns those sessions. `now` is recorded as the latest time at which they may have
+    /// committed.
     ///
     /// Leases count ticks rather than time, so that a pause of this node expires none of them.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Owner> {

@@ -1,4 +1,4 @@
-//! The lock table alone: queues, releases, leases and random requests.
+//! Tests of the lock table in isolation: queues, releases, leases and random requests.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -60,7 +60,7 @@ fn table_lock_requests_queue_in_order_unless_from_a_holder_or_moved_ahead() {
 }
 
 #[test]
-fn optional_lock_wait_never_creates_a_deadlock() {
+fn optional_lock_request_fails_as_busy_if_waiting_would_deadlock() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::Update, "a", Wait::No);
     ask(&mut table, 2, Mode::Update, "b", Wait::No);

@@ -104,8 +104,8 @@ impl LockTable {
         }
     }
 
-    /// Replaces this table's row locks with `rows`, for all keys for which `belongs` is true. The
-    /// leases of the imported locks' owners start anew.
+    /// Replaces the row locks in this lock table with `rows`, for all keys for which `belongs` is
+    /// true. The sessions that own the imported locks get a fresh lease.
     pub fn import(&mut self, belongs: impl Fn(&[u8]) -> bool, rows: RowLocks) {
         self.remove_rows(belongs);
         self.horizons.raise_all(rows.horizon);
@@ -126,13 +126,13 @@ impl LockTable {
         for (key, waiter) in waits {
             let Claim { owner, sequence, .. } = waiter.claim;
             let lease = self.leases.get_or_insert(owner);
-            // An owner waits for at most one key. If it already waits in this table, skip the
-            // imported wait: the owner will repeat its request and queue again.
+            // A session waits for at most one key. If it already waits in this lock table, skip the
+            // imported wait: the session will repeat its request and queue again.
             if lease.waiting.is_none() {
                 lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);
-                // The copied locks may omit this key's holder because of the size limit, so the
-                // lock may be free now.
+                // Grant the lock if it is free. The previous leader may have left this key's holder
+                // out of the copied locks because of their size limit.
                 self.grant_waiters(key);
             }
         }

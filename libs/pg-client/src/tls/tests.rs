@@ -1,4 +1,4 @@
-//! Handshakes with a server whose certificate is signed by a test CA.
+//! Tests TLS handshakes with a server whose certificate is signed by a test CA.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;

@@ -38,7 +38,8 @@ system_tables! {
     LOCK_TABLE = 9;
     /// Backup settings. `cluster/archive/src/source.rs` lists the tables that backups omit.
     BACKUP_TABLE = 10;
-    /// The cluster's role in a global database, and a standby's checkpoint.
+    /// Whether the cluster is a primary or a standby, and how far a standby has applied the
+    /// primary's commits.
     REPLICATION_TABLE = 11;
     /// The event log of DDL and roles, which is archived and replicated. Since cluster version 3.
     DEFINITION_EVENT_TABLE = 12;
@@ -47,7 +48,8 @@ system_tables! {
     /// Holds the writes of large transactions, from staging until they have been copied to their
     /// target tables.
     STAGED_TABLE = 20;
-    /// Range tombstones: see [`range_deletion_key`](super::range_deletion_key). It never has rows.
+    /// The key space for range tombstones; see [`range_deletion_key`](super::range_deletion_key).
+    /// No rows are ever stored in this table.
     RANGE_DELETION_TABLE = 21;
 }
 
@@ -56,8 +58,8 @@ system_tables! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum SystemIndex {
-    /// The outcome of each transaction id that `pg_current_xact_id()` returned. The table's primary
-    /// index is separate: it is storage's own list of commits.
+    /// The outcome of each transaction id that `pg_current_xact_id()` returned. This is separate
+    /// from the primary index of the outcome table, in which storage itself lists the commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
     /// Each table's counter for new index numbers. Nodes of the first release never read this
     /// index.
@@ -68,13 +70,14 @@ pub enum SystemIndex {
     ClusterSettings = index_of(NODE_TABLE, 2),
     /// The leases of table locks, per database. Nodes of the first release never read this index.
     TableLockLeases = index_of(LOCK_TABLE, 100),
-    /// The lock log, which records the locks of recent commits. A commit writes to the key that is
-    /// just this index's prefix, and storage appends the commit timestamp and the transaction id.
-    /// The row is garbage collected together with the row versions of that timestamp.
+    /// The lock log, which records the locks that recently committed transactions held. A commit
+    /// writes to a key that consists only of this index's prefix, and storage appends the commit
+    /// timestamp and the transaction id to that key. The row is garbage collected together with the
+    /// row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// Has one key for each key prefix of bulk-loaded rows. The transaction that loaded the rows
-    /// locks this key, and so does the job that would delete them as garbage, so only one of the
-    /// two can commit.
+    /// Has one key for each key prefix under which a bulk load has written rows. The transaction
+    /// that loaded the rows locks this key, and so does the cleanup job that would delete them, so
+    /// only one of the two can commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
@@ -84,12 +87,13 @@ pub enum SystemIndex {
     /// Marks the tables that a commit truncates, for the export of commits that were lost in a
     /// failover.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Markers that record when a bulk load committed its first rows, ahead of its own COMMIT. They
-    /// are used to export the commits that were lost in a failover.
+    /// Records when a bulk load committed its first batch of rows, which happens before its own
+    /// COMMIT. The export of commits that were lost in a failover needs this time.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
-    /// The last cluster state for which events were recorded.
+    /// The state of the cluster's nodes and journals as of the last time that changes were recorded
+    /// in the event log.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
-    /// The blocks of writes of a staged large transaction. Sharding ignores the high byte of an
+    /// The writes of a large transaction, staged in blocks. Sharding ignores the high byte of an
     /// index number, so this index and `StagedDecisions` are on the same shard as the table's
     /// primary index.
     StagedBlocks = index_of(STAGED_TABLE, 0x101),

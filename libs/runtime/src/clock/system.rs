@@ -1,8 +1,8 @@
 //! The clock of a running node.
 //!
-//! Until it is calibrated it follows the wall clock forward and keeps counting when the wall clock
-//! is set back. Once calibrated it ignores the wall clock and extrapolates cluster time from the
-//! hardware counter.
+//! Until the clock is calibrated against cluster time, it follows the wall clock forward, and keeps
+//! counting when the wall clock is set back. Once calibrated, it ignores the wall clock and
+//! extrapolates cluster time from the hardware counter.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -17,14 +17,14 @@ use super::{Clock, machine_time};
 /// When this clock is ahead of the wall clock, it loses one nanosecond in every `CATCH_UP_DIVISOR`
 /// until the wall clock has caught up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
-/// `SystemClock::anchor` is updated only in steps of at least this size, so that most clock
-/// readings need no write to it.
+/// The clock's offset from the hardware counter (`SystemClock::anchor`) is updated only in steps of
+/// at least this size, so that most clock readings need not write to it.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// Readings that are closer together than this skip the check for a system suspend. Suspending and
-/// resuming always advances the raw counter by more than this.
+/// If two clock readings are closer together than this, the second skips the check for a suspend of
+/// the machine. Suspending and resuming always advances the raw hardware counter by more than this.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
-/// The serialized state from which another process on this machine follows a clock.
+/// A clock's serialized state. Another process on this machine uses it to keep the same time.
 pub type ClockState = [u64; 8];
 
 fn read(clock: ClockId) -> i64 {
@@ -56,13 +56,16 @@ fn slow_counter_nanos() -> u64 {
 pub struct Calibration {
     /// The value of the hardware counter at which the offsets below were measured.
     pub at: i64,
-    /// A lower bound on cluster time minus the hardware counter.
+    /// A lower bound on the offset from the hardware counter to cluster time (`cluster time -
+    /// counter`).
     pub earliest_offset: i64,
-    /// An upper bound on cluster time minus the hardware counter.
+    /// An upper bound on the offset from the hardware counter to cluster time (`cluster time -
+    /// counter`).
     pub latest_offset: i64,
     /// How fast the earliest and latest bounds on cluster time each widen, in parts per million.
     pub drift_ppm: i64,
-    /// The counter value from which [`Clock::is_synchronized`] returns false.
+    /// The value of the hardware counter at which this calibration expires. From then on
+    /// [`Clock::is_synchronized`] returns false.
     pub expires: i64,
     /// How far timestamps are ahead of the time of day. See [`Clock::ahead_of_wall`].
     pub ahead_of_wall: i64,
@@ -85,12 +88,12 @@ impl Calibration {
     }
 }
 
-/// A clock that neither runs backwards nor stops when the wall clock is set.
+/// A clock that neither runs backwards nor stops when someone changes the machine's wall clock.
 #[derive(Debug, Default)]
 pub struct SystemClock {
     error_nanos: u64,
-    /// Before calibration, the time is `slow_counter_nanos` plus this offset. It is the largest
-    /// difference seen between the wall clock and that counter.
+    /// The offset from `slow_counter_nanos` to this clock's time, used until the clock is
+    /// calibrated. It is the largest difference seen between the wall clock and that counter.
     anchor: AtomicU64,
     is_calibrated: AtomicBool,
     calibration: RwLock<Calibration>,

@@ -157,7 +157,8 @@ impl Inode {
         self.current = self.durable.clone();
     }
 
-    /// Keeps a random subset of the write's sectors, and of some only the first bytes.
+    /// Simulates a torn write: applies a random subset of the write's sectors, and of some of these
+    /// only the first bytes.
     fn tear(&mut self, offset: usize, bytes: &[u8], random: &mut StdRng) {
         let keep = random.random_range(0.05..0.95);
         let mut start = 0;
@@ -517,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_before_failed_sync_stay_volatile() {
+    fn simulated_disk_can_lose_writes_after_a_failed_sync_despite_a_later_successful_sync() {
         let mut lost = false;
         for seed in 0..64 {
             let files = SimulatedFiles::new();
