@@ -336,7 +336,8 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
         quiet: options.quiet,
         more: None,
     };
-    // The shell exits with 2 whenever it cannot connect.
+    // Map every failure to find the server to exit code 2, which the shell uses whenever it cannot
+    // connect.
     let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
     let mut lacks_password = false;
     if shell.url.is_none()

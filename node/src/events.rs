@@ -1,12 +1,12 @@
-//! Records the cluster's own events in `sys.events`, and keeps the log within its limits.
+//! Records the cluster's own events in `sys.events`, and keeps that table within its limits.
 //!
-//! The leader of the first journal observes the cluster and compares that with the state that was
-//! last recorded. It commits the differences as events together with the new state, so each is
+//! The leader of journal 0 observes the state of the cluster and compares it with the last recorded
+//! state. It commits the differences as events together with the new state. So each event is
 //! recorded once, and nothing is written while nothing changes.
 //!
-//! Example with a crash: node 1 commits that node 3 is drained, and dies before it learns the
-//! outcome. Node 2 is elected and reads the state. It records its own election, and the drain only
-//! if that commit was lost.
+//! Example with a crash: node 1 commits the event that node 3 is drained, and dies before it learns
+//! the outcome. Node 2 is elected and reads the recorded state. It records its own election, and
+//! records the drain only if node 1's commit was lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -45,7 +45,8 @@ struct Recorder {
     member: Arc<Member>,
     replication: Arc<Replication>,
     commits: Gate,
-    /// Uncommitted observations with their times, oldest first.
+    /// The observations of the cluster's state that have not been committed as events yet, with
+    /// their times, oldest first.
     pending: Mutex<VecDeque<(i64, Observation)>>,
     observed: tokio::sync::Notify,
 }
@@ -242,8 +243,8 @@ impl Recorder {
         Ok(())
     }
 
-    /// Deletes expired events. Skips a log that has not grown, so that an idle cluster commits
-    /// nothing.
+    /// Periodically deletes expired events from `sys.events`. Each of its event logs is skipped if
+    /// it has not grown since the last time, so that an idle cluster commits nothing.
     async fn expire_events(&self) {
         let storage = self.member.storage();
         let mut newest_keys = [None, None];

@@ -39,7 +39,8 @@ pub fn run() -> ExitCode {
         }
     };
     let result = runtime.block_on(cli::run(command_line));
-    // Running statements are not awaited: every acknowledged commit is already in the journal.
+    // Exit without waiting for running statements. This loses nothing, because every acknowledged
+    // commit is already in the journal.
     runtime.shutdown_background();
     match result {
         Ok(code) => code,

@@ -13,8 +13,8 @@ pub fn start(level: &str) {
     // statements are logged.
     let level = format!("statements=info,{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
-    // A failed write would be reported with `eprintln!`, which panics when standard error is a file
-    // on a full disk.
+    // Do not report failures to write the log. They would be reported with `eprintln!`, which
+    // panics when standard error is a file on a full disk.
     let builder = tracing_subscriber::fmt().log_internal_errors(false);
     let builder = builder.with_env_filter(filter).with_writer(std::io::stderr);
     let started = match std::io::stderr().is_terminal() {

@@ -1,5 +1,6 @@
-//! The `quorate` binary: the allocator and the entry point. The program is this package's library,
-//! which cargo can compile while its dependencies are still being optimized.
+//! The `quorate` binary, which contains only the allocator and the entry point. All other code is
+//! in this package's library, because cargo can start to compile a library while its dependencies
+//! are still being optimized.
 
 #[global_allocator]
 static ALLOCATOR: limits::CountingAllocator<mimalloc::MiMalloc> =

@@ -62,8 +62,8 @@ type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 
 /// Runs a node until it is stopped, fails or leaves the cluster.
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
-    // Installs the handler, which stays for the life of the process, so that an early SIGHUP does
-    // not kill it.
+    // Install the SIGHUP handler first, so that an early SIGHUP does not kill the process. The
+    // handler stays installed although its stream is dropped.
     drop(signals(SignalKind::hangup())?);
     restart::restore_process_name();
     memory::budget(&options).install();
@@ -115,10 +115,10 @@ impl Server {
         }
     }
 
-    /// Completes with an error if `--join` names a node of another cluster. If this node is already
-    /// serving in a multi-node cluster, it only logs a warning and never completes. In that case
-    /// the address probably belongs to a first node that was wiped and created a new cluster, and
-    /// the original cluster may need this node's vote.
+    /// Returns an error if `--join` names a node of another cluster. If this node is already
+    /// serving in a multi-node cluster, it only logs a warning, and the future never completes. In
+    /// that case the node at that address has probably been wiped and has created a new cluster,
+    /// and the original cluster may still need this node's vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
@@ -210,8 +210,8 @@ impl Server {
     }
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
-        // Remember whether this node was leaving the cluster. Its peers may reject it as removed
-        // before it has seen the commit of its own removal.
+        // Note whether this node was already leaving the cluster. If so, its peers may reject it as
+        // a removed node before it has itself seen its removal commit.
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;

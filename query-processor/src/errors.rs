@@ -27,7 +27,8 @@ pub fn from_read(error: ReadError) -> SqlError {
     }
 }
 
-/// Another transaction has changed, or is about to change, a key that this transaction writes.
+/// The error for a write conflict: another transaction has changed, or is about to change, a key
+/// that this transaction writes.
 pub fn conflict() -> SqlError {
     SqlError::new(
         sqlstate::SERIALIZATION_FAILURE,
@@ -120,7 +121,8 @@ pub fn no_such_database() -> SqlError {
         .detail("It seems to have just been dropped or renamed.")
 }
 
-/// A journal has no leader, so no snapshot is known to include all commits.
+/// The error for a statement that cannot get a snapshot. A journal has no leader, so no timestamp
+/// is known to include all commits.
 pub fn no_fresh_snapshot() -> SqlError {
     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
@@ -151,7 +153,8 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
     .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
-/// The hint for an error caused by the fixed, smaller size limits of cluster version 1.
+/// The hint for an error about an object that exceeds a size limit of cluster version 1. Version 2
+/// has higher limits.
 const FINALIZE_HINT: &str =
     "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
 
@@ -195,18 +198,20 @@ pub fn too_many_keys(limit: usize) -> SqlError {
         .hint(FINALIZE_HINT)
 }
 
-/// Another node aborted a large transaction because its lease had expired.
+/// The error for a large transaction that another node has aborted, because its COMMIT made no
+/// progress and its lease expired.
 pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-/// The garbage collector deleted rows that the transaction had committed ahead to a fresh table.
+/// The error for a transaction that had committed rows ahead to a table or index that it created,
+/// if the garbage collector has since deleted those rows.
 pub fn rows_reclaimed() -> SqlError {
     conflict()
         .detail("The rows of a new table or index were reclaimed while this node was unreachable.")
 }
 
-/// An administrator or a node shutdown terminates the session.
+/// The error for a session that is terminated by an administrator or by a node shutdown.
 pub fn admin_shutdown() -> SqlError {
     SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         .severity(types::Severity::Fatal)
@@ -234,7 +239,7 @@ pub fn node_draining() -> SqlError {
         .hint("Reconnect to another node.")
 }
 
-/// `transaction_timeout` has passed since the transaction began.
+/// The error for a transaction that has run for longer than `transaction_timeout`.
 pub fn transaction_timed_out() -> SqlError {
     SqlError::new(
         sqlstate::TRANSACTION_TIMEOUT,
@@ -243,7 +248,7 @@ pub fn transaction_timed_out() -> SqlError {
     .severity(types::Severity::Fatal)
 }
 
-/// Converts a syntax error in the statement `text`.
+/// Converts the parser's error for the statement `text` into an error for the client.
 pub fn from_syntax(error: syntax::SyntaxError, text: &str) -> SqlError {
     let mut sql = SqlError::new(error.sqlstate, error.message);
     if let Some(hint) = error.hint {

@@ -3,7 +3,8 @@
 //!
 //! A statement whose text begins with `/* panic site: PLACE */` panics when it reaches that place.
 
-/// Panics if the statement `text` names `place` as its panic site.
+/// Panics if the statement `text` begins with a `/* panic site: PLACE */` comment whose PLACE is
+/// `place`. Tests use this to make a session panic.
 #[cfg(debug_assertions)]
 pub fn reach(text: &str, place: &str) {
     let site = text.strip_prefix("/* panic site: ").and_then(|rest| rest.split_once(" */"));

@@ -22,9 +22,10 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// How long a session that starts a long statement waits for another thread to take over the other
-/// connections of its thread. The wait is generous, because the handoff is attempted only once, and
-/// on a busy machine a thread can take seconds to start.
+/// A thread serves many connections. Before a session runs a long statement on it, another thread
+/// must take over the other connections; this is how long the session waits for that. The limit is
+/// generous, because the handoff is attempted only once, and on a busy machine a thread can take
+/// seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most threads that one session may occupy. A function that runs DDL or fetches from a cursor
 /// blocks its thread while that work runs on another.
@@ -105,8 +106,8 @@ impl Supervisor for Interrupts {
         }
         // Hand this runtime's other tasks to another thread. `block_in_place` offers the tokio
         // scheduler to another thread, but takes it back on return if no thread has accepted it
-        // yet. So wait here until a newly spawned task has run: the runtime has only one worker, so
-        // that proves the handoff.
+        // yet. So wait here until a newly spawned task has run. The runtime has only one worker, so
+        // that task can only run once another thread has taken over.
         tokio::task::block_in_place(|| {
             let (ran, wait) = sync_channel(1);
             runtime.spawn(async move { ran.send(()) });
@@ -187,9 +188,9 @@ pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
     Ok(())
 }
 
-/// Releases the memory of a commit request from the statement's account. Other threads free the
-/// request, so a statement that commits many times would otherwise stay charged for all its writes.
-/// The size is overestimated.
+/// Stops counting the memory of a commit request against the statement's memory limit. Other
+/// threads free the request, so a statement that commits many times would otherwise stay charged
+/// for all its writes. The size that is subtracted is an overestimate.
 pub fn release_commit(request: &CommitRequest) {
     const SPARE_CAPACITY_FACTOR: usize = 2;
     const KEY_OVERHEAD_BYTES: usize = 256;

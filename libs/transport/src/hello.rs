@@ -42,7 +42,8 @@ pub enum HelloReply {
     Rejected { code: RejectCode, reason: String },
 }
 
-/// Why a hello is rejected. Only `Busy` and `NoCluster` can clear without an operator.
+/// Why a node rejects the handshake of a new connection. Only `Busy` and `NoCluster` are temporary;
+/// the others last until an operator intervenes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectCode {
     /// The two nodes have no protocol version in common.

@@ -189,13 +189,14 @@ impl Link {
         self.activity.load(Ordering::Relaxed)
     }
 
-    /// Sends a ping, unless the outbox is full. The queued frames then serve as the probe.
+    /// Sends a ping. If the queue of outgoing frames is full, the ping is skipped, because the
+    /// queued frames test the connection just as well.
     pub fn ping(&self) {
         let _ = self.outbox.push(&Frame::Ping { id: 0 });
     }
 
-    /// Queues a small control frame, and closes the connection if even the outbox's slack is used
-    /// up.
+    /// Queues a small control frame, which may exceed the normal limit of the outgoing queue.
+    /// Closes the connection if even that extra room is used up.
     pub fn send_urgent(&self, frame: &Frame) {
         if self.outbox.push_urgent(frame) == Err(PushError::Full) {
             self.close("the peer has stopped reading");

@@ -1,4 +1,5 @@
-//! [`Transport`] over TCP: dialers that keep one connection per peer and class, and a listener.
+//! Implements [`Transport`] over TCP. A node listens for incoming connections, and keeps one
+//! outgoing connection per peer and class of traffic.
 
 mod call_back;
 mod peer;
@@ -73,7 +74,7 @@ struct Inner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinCallError {
     pub reason: String,
-    /// Retrying is pointless until an operator intervenes.
+    /// Whether the failure lasts until an operator intervenes, so that retrying is pointless.
     pub is_permanent: bool,
 }
 
@@ -126,8 +127,9 @@ pub async fn call_before_join_over(
 /// Whether the node at `address` belongs to a cluster other than the one in `config`; `None` if it
 /// is unreachable or has no cluster.
 pub async fn is_foreign(config: &TransportConfig, address: &str) -> Option<bool> {
-    // No node has id 0, so any member rejects this hello. A member checks the cluster id first, so
-    // the reject code shows whether the clusters differ.
+    // Dial with the target node id 0, which no node has, so that the handshake is always rejected.
+    // The peer checks the cluster id before the node id, so the reject code shows whether the
+    // clusters differ.
     match handshake::dial(config, None, address, 0, Class::Control).await {
         Err(DialError::Rejected { code: RejectCode::NoCluster, .. }) => None,
         Err(DialError::Rejected { code, .. }) => Some(code == RejectCode::Cluster),
@@ -208,8 +210,8 @@ impl Network {
         self.inner.retry_now(node);
     }
 
-    /// The shortest round-trip time to a node, among those measured by the latest handshake of each
-    /// traffic class.
+    /// The round-trip time to a node. Each connection to the node (one per traffic class) measures
+    /// it in its latest handshake, and this is the smallest of these values.
     pub fn round_trip(&self, node: u64) -> Option<Duration> {
         let peers = self.inner.peers.lock();
         let of_node = peers.values().filter(|peer| peer.node() == node);
@@ -255,8 +257,8 @@ impl Network {
         if !self.inner.config.decommissioned.contains(node) {
             self.inner.config.decommissioned.add(node);
             self.forget_address(node);
-            // If the node is still running, it reconnects and learns of its removal from the
-            // rejection.
+            // Close the connections. If the removed node is still running, it reconnects, and the
+            // rejection tells it that it was removed.
             self.cut(node);
         }
     }

@@ -216,7 +216,7 @@ async fn in_process_plaintext_and_tls_transports_behave_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
+async fn rpc_on_a_broken_connection_fails_as_not_sent_or_outcome_unknown_then_reconnects() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     set_addresses(&[(1, &one), (2, &two)]);
@@ -477,7 +477,8 @@ async fn joining_node_needs_valid_certificate_and_reaches_only_join_service() {
     services.register(ServiceId::Join, Arc::new(Echo::default()));
     let heard = crate::call_before_join(&known, &address, who.clone(), SECOND).await;
     assert_eq!(heard, Ok((4, Bytes::from_static(b"7"))));
-    // A certificate from another CA, and then one that names another node.
+    // The call must fail with a certificate from another CA, and also with a certificate that names
+    // another node.
     let (store, _files) = authority().store(7);
     let foreign = joining(Security::Tls(store));
     let distrusted = crate::call_before_join(&foreign, &address, who.clone(), SECOND).await;
@@ -519,7 +520,7 @@ async fn decommissioned_node_is_rejected_and_notified() {
 }
 
 #[tokio::test]
-async fn successor_node_id_is_accepted_only_with_a_current_members_certificate() {
+async fn rejoined_node_connects_under_its_new_id_only_with_its_own_valid_certificate() {
     let authority = authority();
     let [(first, _a), (second, _b), (third, _c)] = [1, 2, 3].map(|node| authority.store(node));
     let (member, _) = start(config(1, Security::Tls(first))).await;

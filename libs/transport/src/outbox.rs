@@ -53,7 +53,8 @@ impl Outbox {
         self.push_below(frame, OUTBOX_BYTES_MAX)
     }
 
-    /// Queues a small control frame, which may exceed the limit by `OUTBOX_SLACK_BYTES`.
+    /// Queues a small control frame. For such frames, the queue may exceed its size limit by
+    /// `OUTBOX_SLACK_BYTES`.
     pub fn push_urgent(&self, frame: &Frame) -> Result<(), PushError> {
         self.push_below(frame, OUTBOX_BYTES_MAX + OUTBOX_SLACK_BYTES)
     }

@@ -16,7 +16,8 @@ use crate::network::JoinCallError;
 use crate::service::{Caller, Services};
 use crate::stream::Stream;
 
-/// One connection, which is not dialed again when it breaks. It closes with its last clone.
+/// A single connection to a node of another cluster. It is not re-established when it breaks, and
+/// it closes when its last clone is dropped.
 #[derive(Clone)]
 pub struct RemoteLink(Arc<Open>);
 

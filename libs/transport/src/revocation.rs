@@ -43,7 +43,7 @@ pub(crate) fn is_revoked(security: &Security, certificate: Option<&CertificateDe
     }
 }
 
-/// A connection that fails once `certificate` is revoked.
+/// Wraps the connection `io`, so that it fails once `certificate` is revoked.
 pub(crate) fn until_revoked(
     security: &Security,
     certificate: Option<CertificateDer<'static>>,

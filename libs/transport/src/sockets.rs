@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// Dials and accepts one node's connections. They carry no TLS.
+/// Opens and accepts the connections of one node, in place of TCP. These connections use no TLS.
 pub trait Sockets: Send + Sync {
     /// Connects to a node's address.
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;

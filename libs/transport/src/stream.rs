@@ -1,8 +1,8 @@
 //! Streams: messages in both directions over a shared connection, with back-pressure.
 //!
 //! A sender may have [`WINDOW_BYTES`] in flight, and the receiver grants more credit as it consumes
-//! messages. A stalled receiver blocks only its own sender, never the connection. Dropping an
-//! unfinished half resets the stream.
+//! messages. A stalled receiver blocks only its own sender, never the connection. Dropping a
+//! stream's sender or receiver before it has finished resets the stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +30,7 @@ pub(crate) fn cost(body: &Bytes) -> usize {
     body.len() + MESSAGE_OVERHEAD
 }
 
-/// One stream's state, shared by its halves and the connection.
+/// The state of one stream, shared by its sender, its receiver and the connection that carries it.
 pub(crate) struct Shared {
     pub id: u64,
     state: Mutex<State>,
@@ -46,7 +46,8 @@ struct State {
     /// The flow control credit: the bytes that may still be sent. A message larger than the
     /// remaining credit makes it negative.
     credit: i64,
-    /// The received bytes for which no new credit has been granted.
+    /// The number of received bytes for which the sender has not yet been granted new flow control
+    /// credit.
     unread: usize,
     ended: Option<StreamEnded>,
 }

@@ -281,7 +281,7 @@ impl fmt::Display for BitString {
 }
 
 impl Ord for BitString {
-    /// By bytes, then by length, as `bit_cmp` does.
+    /// Compares the bytes first and then the lengths, as PostgreSQL's `bit_cmp` does.
     fn cmp(&self, other: &BitString) -> Ordering {
         let common = self.bytes.len().min(other.bytes.len());
         self.bytes[..common].cmp(&other.bytes[..common]).then(self.length.cmp(&other.length))

@@ -22,7 +22,7 @@ pub struct TypeInfo {
     pub category: char,
     pub preferred: bool,
     pub alignment: char,
-    /// `typstorage`.
+    /// The default storage strategy, as in `pg_type.typstorage`.
     pub storage: char,
     pub delimiter: char,
     /// `pg_type.typtype`: `b` for a base type, `p` for a pseudo-type.
@@ -116,12 +116,12 @@ pub const RANGES: [(Oid, Oid, Oid); 6] = [
     (oid::INT8RANGE, oid::INT8, oid::INT8MULTIRANGE),
 ];
 
-/// The subtype of a built-in range type.
+/// The element type (PostgreSQL's *subtype*) of a built-in range type.
 pub fn range_of(range: Oid) -> Option<Oid> {
     RANGES.iter().find(|row| row.0 == range).map(|row| row.1)
 }
 
-/// The subtype of a built-in multirange type.
+/// The element type (PostgreSQL's *subtype*) of a built-in multirange type.
 pub fn multirange_of(multirange: Oid) -> Option<Oid> {
     RANGES.iter().find(|row| row.2 == multirange).map(|row| row.1)
 }
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn type_table_is_sorted_and_links_arrays_to_elements() {
+    fn builtin_types_are_sorted_by_oid_and_array_types_name_their_element_type() {
         assert!(TYPE_INFO.windows(2).all(|pair| pair[0].oid < pair[1].oid));
         for info in TYPE_INFO {
             if let Some(array) = type_info(info.array) {

@@ -121,7 +121,7 @@ impl Charset {
         CHARSETS[usize::from(self.0)].3
     }
 
-    /// Whether text passes unchanged.
+    /// Whether text in this encoding is used as UTF-8 without conversion.
     #[inline]
     pub fn is_identity(self) -> bool {
         matches!(self.codec(), Identity)
@@ -211,8 +211,8 @@ impl Charset {
         }
     }
 
-    /// As [`Charset::encode`], with `?` for missing characters: for messages that must be
-    /// delivered.
+    /// Like [`Charset::encode`], but writes `?` for a character that the encoding lacks. Used for
+    /// messages that must be delivered in any case.
     pub fn encode_lossy(self, text: &str) -> Cow<'_, [u8]> {
         self.encode(text).unwrap_or_else(|_| {
             let mut bytes = Vec::with_capacity(text.len());

@@ -108,7 +108,8 @@ fn as_float(datum: &Datum) -> f64 {
     }
 }
 
-/// Orders values of different kinds; null is last.
+/// The position of the datum's kind in the order that is used to compare values of different kinds.
+/// NULL is last.
 fn rank(datum: &Datum) -> u8 {
     match datum {
         Datum::Bool(_) => 0,
@@ -144,7 +145,8 @@ fn rank(datum: &Datum) -> u8 {
     }
 }
 
-/// Element by element, then by length, dimensions and lower bounds, as `array_cmp` does.
+/// Compares two arrays as PostgreSQL's `array_cmp` does: element by element, then by length,
+/// dimensions and lower bounds.
 fn compare_arrays(left: &Array, right: &Array) -> Ordering {
     left.elements
         .iter()

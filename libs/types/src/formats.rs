@@ -25,7 +25,8 @@ impl LocaleSetting {
         }
     }
 
-    /// Whether the built-in formats are those of `locale`.
+    /// Whether Quorate's built-in formats for this setting match those of `locale`, so that the
+    /// locale can be supported.
     pub fn supports(self, locale: &str) -> bool {
         let base = locale.split(['.', '@']).next().unwrap_or_default();
         matches!(base, "" | "C" | "POSIX" | "en_US")

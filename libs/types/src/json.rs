@@ -66,7 +66,8 @@ impl Json {
         pairs.get(index).map(|(_, value)| value)
     }
 
-    /// Negative indexes count from the end.
+    /// The element of an array at `index`; negative indexes count from the end. `None` if there is
+    /// no such element or this is not an array.
     pub fn get_index(&self, index: i64) -> Option<&Json> {
         let Json::Array(elements) = self else {
             return None;
@@ -87,7 +88,8 @@ impl Json {
     /// The `@>` operator: whether this value contains `other`.
     pub fn contains(&self, other: &Json) -> bool {
         match (self, other) {
-            // Only a top-level array can contain a bare scalar.
+            // As a special case, a top-level array contains a scalar that equals one of its
+            // elements. This does not apply to nested arrays.
             (
                 Json::Array(elements),
                 Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_),

@@ -27,7 +27,7 @@ impl Datum {
         depth <= levels && json_depth <= json::MAX_DEPTH
     }
 
-    /// The number of containers around the innermost value.
+    /// How deeply arrays, records and ranges are nested in this value.
     fn depth(&self, visit_json: &mut dyn FnMut(&Json)) -> usize {
         fn bounds(range: &Range) -> impl Iterator<Item = &Datum> {
             range.lower.value.iter().chain(&range.upper.value)

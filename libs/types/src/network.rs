@@ -141,7 +141,8 @@ impl Inet {
             Some(bits) => parse_bits(bits, 32)?,
             None if count == 4 => 32,
             None if !is_cidr => return None,
-            // Without a prefix length, use the address class, widened to cover all written octets.
+            // If the input has no prefix length, use that of the address's class (A to E),
+            // lengthened to cover all octets that were written.
             None => {
                 let class = match octets[0] {
                     240.. => 32,

@@ -37,16 +37,16 @@ pub(crate) const MAX_WEIGHT: i32 = 32_767;
 pub(crate) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 /// The maximum scale of the result of division, roots, powers and logarithms.
 pub(crate) const MAX_DISPLAY_SCALE: i32 = 1_000;
-/// The bound on the mantissa of the `i128` representation. Larger values are stored as four-digit
-/// groups. The bound leaves room in 128 bits for the three padding digits that conversion to groups
-/// may add.
+/// A value whose mantissa is below this bound is computed with as an `i128`. Larger values are
+/// stored as groups of four decimal digits. The bound leaves room in 128 bits for the three digits
+/// of padding that the conversion to groups may add.
 const SMALL_LIMIT: i128 = 10_i128.pow(35);
 
 /// An exact number.
 #[derive(Clone, Debug)]
 pub struct Numeric(Stored);
 
-/// The in-memory representation.
+/// The in-memory representation of a `numeric` value.
 #[derive(Clone, Debug)]
 enum Stored {
     /// The value `mantissa / 10^scale`, where the mantissa fits 64 bits.
@@ -91,7 +91,8 @@ fn division_by_zero() -> SqlError {
     SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// The largest of `scale`, 0 and the values in `at_least`, but at most [`MAX_DISPLAY_SCALE`].
+/// Raises `scale` to at least 0 and to at least each value in `at_least`, then caps it at
+/// [`MAX_DISPLAY_SCALE`].
 fn clamp_scale(scale: i32, at_least: &[i32]) -> i32 {
     let scale = at_least.iter().fold(scale.max(0), |scale, &other| scale.max(other));
     scale.min(MAX_DISPLAY_SCALE)
@@ -143,7 +144,8 @@ impl Numeric {
         }
     }
 
-    /// The value in the small form, if it fits.
+    /// Builds `mantissa / 10^scale` in the compact integer representation. `None` if it does not
+    /// fit.
     fn try_small(mantissa: i128, scale: u32) -> Option<Numeric> {
         (mantissa.unsigned_abs() < SMALL_LIMIT.unsigned_abs() && scale <= MAX_SCALE as u32)
             .then(|| Numeric::small(mantissa, scale as u16))
@@ -190,9 +192,9 @@ impl Numeric {
         }
     }
 
-    /// Sign, exponent of the first group in powers of 10,000, and the groups without leading and
-    /// trailing zeros, so that equal values give equal groups; `None` for NaN and the infinities.
-    /// Zero has no groups.
+    /// Returns whether the value is negative, the exponent of its first base-10,000 digit
+    /// (*group*), and its groups. Leading and trailing zero groups are left out, so equal values
+    /// give equal groups, and zero has none. `None` for NaN and the infinities.
     pub fn groups(&self) -> Option<(bool, i32, GroupVec)> {
         let digits = self.digits()?;
         Some((digits.negative, digits.weight, digits.groups))
@@ -493,7 +495,8 @@ impl Numeric {
         }
     }
 
-    /// The weight and value of the first group of a finite value; `(0, 0)` for zero.
+    /// The position (as a power of 10,000) and the value of the first group of four decimal digits
+    /// of a finite number; `(0, 0)` for zero.
     fn leading_group(&self) -> (i32, u128) {
         match self.form() {
             Form::Small { mantissa: 0, .. } => (0, 0),

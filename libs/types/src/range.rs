@@ -32,7 +32,7 @@ pub struct Range {
     pub upper: Bound,
 }
 
-/// Ranges that neither touch nor overlap, in order.
+/// A multirange value: ranges in ascending order that neither touch nor overlap.
 #[derive(Clone, Debug)]
 pub struct Multirange {
     pub element: Oid,
@@ -128,7 +128,7 @@ impl Range {
         Ok(range.checked())
     }
 
-    /// Returns the empty range if the bounds enclose no value.
+    /// Returns the empty range if the bounds enclose no value, and otherwise `self`.
     fn checked(self) -> Range {
         if let (Some(low), Some(high)) = (&self.lower.value, &self.upper.value) {
             let order = compare(low, high);
@@ -151,7 +151,8 @@ impl Range {
         compare_bounds(&self.lower, Side::Lower, &other.upper, Side::Upper)
     }
 
-    /// Order of the btree class: the empty range first, then by lower and by upper bound.
+    /// Compares two ranges as PostgreSQL's B-tree operator class does: the empty range first, then
+    /// by lower bound, then by upper bound.
     pub fn order(&self, other: &Range) -> Ordering {
         limits::check();
         match (self.is_empty, other.is_empty) {

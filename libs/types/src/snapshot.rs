@@ -16,7 +16,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// `None` if the numbers are out of order.
+    /// Builds a snapshot value. `None` unless `1 <= xmin <= xmax`, and `running` is sorted and lies
+    /// within `xmin..xmax`.
     pub fn new(xmin: u64, xmax: u64, mut running: Vec<u64>) -> Option<Snapshot> {
         running.dedup();
         let is_valid = (1..=xmax).contains(&xmin)

@@ -3,7 +3,7 @@
 macro_rules! states {
     ($($name:ident = $code:literal),* $(,)?) => {
         $(pub const $name: &str = $code;)*
-        /// Every code with its condition name, as PL/pgSQL writes it (in capitals).
+        /// Every SQLSTATE code with its PL/pgSQL condition name, in upper case.
         pub const ALL: &[(&str, &str)] = &[$((stringify!($name), $code)),*];
     };
 }

@@ -17,22 +17,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::{Datum, SqlError, SqlResult, sqlstate};
 
 /// The range of block numbers in the `ctid` values that are sent to clients. Very low and very high
-/// numbers are left out, because tools that split a table by block number use them to mean "no
-/// bound".
+/// numbers are left out, because tools that split a table into block ranges use such numbers to
+/// mean "no bound".
 const HANDLE_BLOCKS: Range<u64> = 0x1000_0000..0xF000_0000;
 /// The prefixes of `tid` literals that sort before (`LOW`) and after (`HIGH`) all row keys. No row
 /// key begins with either prefix.
 const LOW: [u8; 6] = [0; 6];
 const HIGH: [u8; 6] = [0xFF; 6];
-/// The size limit of each of the two maps of the `ctid` cache. When the current map is full, it
-/// replaces the previous one.
+/// The `ctid` cache consists of a current and a previous map, and this is the size limit of each.
+/// When the current map is full, it becomes the previous one.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The maximum number of `ctid` values per transaction that are remembered as evicted from the
-/// cache. Beyond it, resolving a newly sent `ctid` needs a table scan.
+/// The maximum number of `ctid` values per transaction that are remembered as having been evicted
+/// from the `ctid` cache. Beyond this number, finding the row of a newly sent `ctid` needs a table
+/// scan.
 const MAXIMUM_EVICTED: usize = 2 << 20;
 
-/// A cache of the handles sent to one session, with their row keys.
+/// Maps the `ctid` values sent to one session back to their row keys. A `ctid` value, called a
+/// *handle* here, is a hash of the row key.
 ///
 /// A lookup succeeds only if the handle is known to have been sent for exactly one key. Once a
 /// session has overflowed the cache, the cache is cleared at the end of each transaction.

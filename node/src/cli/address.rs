@@ -61,8 +61,8 @@ impl ListenAddress {
         socket
     }
 
-    /// The resolved address unchanged, for a port that must not be open on more interfaces than the
-    /// operator named.
+    /// The address to bind, exactly as it was resolved. Use this for a port that must not be open
+    /// on more interfaces than the operator named.
     pub fn exactly(&self, flag: &str) -> SocketAddr {
         if let Some(name) = self.name().filter(|_| self.widened(&host_name()) != self.socket) {
             tracing::warn!(
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn listen_address_becomes_wildcard_only_if_own_host_name_is_loopback() {
+    fn node_listens_on_all_interfaces_only_if_its_own_host_name_resolves_to_loopback() {
         for (name, resolved, expected) in [
             (Some("alias"), "127.0.1.1:9", "0.0.0.0:9"),
             (Some("DB1.example.com"), "127.0.0.1:9", "0.0.0.0:9"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_listen_address_is_not_widened_from_loopback_to_wildcard() {
+    fn http_listen_address_stays_loopback_when_the_host_name_resolves_to_loopback() {
         let socket = SocketAddr::from((DEBIAN_OWN_ADDRESS, 9));
         let address = ListenAddress { socket, name: Some("db1".to_owned()) };
         assert!(address.for_other_hosts().ip().is_unspecified());

@@ -28,7 +28,8 @@ fn properties(argument: &Arg) -> Vec<String> {
     all.extend(
         argument.get_possible_values().iter().map(|value| format!("choice={}", value.get_name())),
     );
-    // A default that the command applies itself is stated in its help text.
+    // Some defaults are applied by the command's own code and are unknown to clap. Read those from
+    // the `[default: ...]` in the help text.
     let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
     let stated = help.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']'));
     all.extend(stated.map(|(value, _)| format!("default={value}")));
@@ -36,7 +37,7 @@ fn properties(argument: &Arg) -> Vec<String> {
 }
 
 #[test]
-fn command_line_passes_clap_assertions() {
+fn cli_definition_passes_clap_debug_assert() {
     CommandLine::command().debug_assert();
 }
 

@@ -129,7 +129,7 @@ fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Sett
             option(command, name).and_then(|one| matches.value_source(one.get_id().as_str()));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     };
-    // With `--host`, a client ignores the file's data directory.
+    // If `--host` is given, a client command ignores the `data-dir` key of the configuration file.
     let is_overridden = |name: &str| is_set(name) || name == "data-dir" && is_set("host");
     ConfigFile::read(path)?.settings(root, command, is_overridden)
 }

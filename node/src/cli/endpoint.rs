@@ -153,7 +153,8 @@ async fn serve(options: &EndpointOptions) -> Result<(), Exit> {
     }
 }
 
-/// Ignores errors, so that a closed standard output does not stop the proxy.
+/// Prints a line to standard output. Errors are ignored, so that a closed output does not stop the
+/// proxy.
 fn print(line: &str) {
     drop(writeln!(std::io::stdout(), "{line}"));
 }

@@ -245,7 +245,8 @@ pub struct StartOptions {
     /// Shut down gracefully when the parent process exits.
     #[arg(long)]
     pub end_with_parent: bool,
-    /// The options that a blue/green deployment copies from blue to green, as unparsed text.
+    /// The options that a blue/green deployment copies from the running (blue) cluster to the new
+    /// (green) one, as unparsed text.
     #[arg(skip)]
     pub carried: rollout::options::Options,
 }
@@ -316,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reach_option_requires_advertised_and_actual_host_and_port() {
+    fn reach_address_override_requires_host_and_port_on_both_sides() {
         assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
         assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
     }

@@ -1,8 +1,8 @@
 //! The node's side of `quorate backup` and `quorate cluster set --archive`: `POST /api/v1/backup`,
-//! with the command token.
+//! which requires the node's bearer token.
 //!
-//! The headers are sent at once and the JSON result when it is ready, because a digest reads the
-//! whole database.
+//! The response headers are sent at once, and the JSON result when it is ready, because computing a
+//! digest of the data reads the whole database.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ async fn answer(service: &BackupService, request: Request) -> archive::Result<Va
             let (archive, is_change) = (service.archive().await?, operation != Operation::List);
             let summary = blocking(move || operation.run(&archive, now)).await?;
             if is_change {
-                // Best effort, so that `sys.backups` shows the change when the command returns.
+                // Flush so that `sys.backups` shows the change by the time the command returns. A
+                // failure of the flush is ignored.
                 let _ = service.flush().await;
             }
             Ok(json!(summary))

@@ -1,7 +1,7 @@
 //! The node's side of `quorate check`: `POST /api/v1/check` streams one JSON event per line.
 //!
-//! The route needs the command token, because events show keys of any table. Closing the connection
-//! cancels the check.
+//! The route requires the node's bearer token, because the events can show keys of any table.
+//! Closing the connection cancels the check.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -68,8 +68,8 @@ impl CheckService {
             };
         };
         if self.role == Role::Gateway {
-            // A gateway node cannot pin row versions on the nodes that it reads from, so limit the
-            // snapshot's age to half the maximum transaction age.
+            // A gateway node stores no rows, and cannot make the nodes that serve its reads keep
+            // old row versions. So limit the snapshot's age to half the maximum transaction age.
             request.snapshot_age = request.snapshot_age.min(services.config.transaction_age / 2);
         }
         check::run(services, &request, reporter)

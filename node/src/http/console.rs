@@ -1,5 +1,5 @@
-//! The node's side of the web console: its reports, those of its peers, and SQL connections through
-//! its gateway.
+//! The node's side of the web console: provides status data about this node and its peers, and SQL
+//! connections through its gateway.
 
 mod survival;
 mod usage;
@@ -166,8 +166,8 @@ impl Host for NodeHost {
     }
 }
 
-/// Answers another node's request for this node's console report. The response is JSON, which lets
-/// later versions add fields.
+/// Answers another node's request for the data that the web console shows about this node. The
+/// response is JSON, which lets later versions add fields.
 impl Service for NodeHost {
     fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let report = wire::decode(&body).map(|known_slot| self.report(known_slot));

@@ -1,5 +1,5 @@
-//! `GET /api/v1/endpoints`: the endpoints that poll this node, and the primary to which each routes
-//! writers.
+//! `GET /api/v1/endpoints`: lists the `quorate endpoint` proxies that poll this node, and the
+//! primary cluster to which each of them routes writers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(5);
 const MAXIMUM_ENDPOINTS: usize = 4_096;
 const MAXIMUM_HEADER_BYTES: usize = 128;
 
-/// The last report of each endpoint, by id.
+/// The last report of each `quorate endpoint` proxy and the time at which it arrived, by the
+/// proxy's id.
 #[derive(Default)]
 struct Endpoints(BTreeMap<String, (EndpointReport, Instant)>);
 
@@ -51,8 +52,9 @@ impl Endpoints {
     }
 }
 
-/// Adds `GET /api/v1/endpoints` to `router`, and records the report that an endpoint attaches to
-/// its requests for the existing routes.
+/// Tracks the running `quorate endpoint` proxies. Each attaches a report about itself to its
+/// requests. This records the reports sent to the existing routes of `router`, and adds `GET
+/// /api/v1/endpoints`, which lists them.
 pub fn track(router: Router) -> Router {
     let endpoints = Shared::default();
     router

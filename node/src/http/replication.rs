@@ -1,8 +1,8 @@
 //! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST
-//! /api/v1/replication`, with the command token.
+//! /api/v1/replication`, which requires the node's bearer token.
 //!
-//! A command is answered with JSON lines: its progress, then its report. It continues if the client
-//! disconnects.
+//! A command is answered with JSON lines: its progress, then its report. The command continues if
+//! the client disconnects.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,13 +21,14 @@ use topology::Topology;
 
 use super::token::authorize;
 
-/// A topology request counts as recent for this long. Endpoints poll several times a second, and
-/// drivers every few seconds.
+/// How long a request for the topology counts as recent. A `quorate endpoint` proxy polls the
+/// topology several times a second, and drivers poll it every few seconds.
 const POLLING_PERIOD: Duration = Duration::from_secs(5);
 
 static LAST_POLL: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Whether an endpoint or a driver has recently fetched this node's topology document.
+/// Whether a `quorate endpoint` proxy or a driver has recently fetched this node's topology
+/// document.
 pub fn is_polled() -> bool {
     LAST_POLL.lock().is_some_and(|last| last.elapsed() < POLLING_PERIOD)
 }

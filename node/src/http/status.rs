@@ -145,8 +145,9 @@ impl NodeStatus {
             && !self.disk_of(node).is_some_and(is_unusable)
     }
 
-    /// Whether another SQL node has a usable disk. A node with a full disk reports itself as not
-    /// ready only in that case: if all disks are full, all nodes stay ready to serve reads.
+    /// Whether another node that serves SQL is up and has a usable disk. A node with a full disk
+    /// reports itself as not ready only if there is such a node. So if all disks are full, all
+    /// nodes stay ready to serve reads.
     fn has_working_peer(&self) -> bool {
         self.member.membership().nodes().iter().any(|one| {
             one.node != self.node_id
@@ -161,8 +162,8 @@ impl NodeStatus {
         let nodes = self.member.membership().nodes();
         let mut working = nodes.clone();
         working.retain(|one| self.is_working(one.node));
-        // Count a single node as working even if its disk is full. That is reported as a disk
-        // problem, not as lost redundancy.
+        // A cluster's only node counts as working even if its disk is full. A full disk is then
+        // reported as a disk problem, not as lost redundancy.
         let working = if nodes.len() > 1 { &working } else { &nodes };
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let replicas = self.member.membership().settings().journal_replicas;
@@ -335,7 +336,8 @@ pub fn router(status: Arc<NodeStatus>) -> Router {
         .with_state(status)
 }
 
-/// The routes of a node that is replacing its storage: alive, but not ready.
+/// The HTTP routes of a node that is replacing its storage with a new copy. They report the node as
+/// alive, but not ready.
 pub fn resync_router() -> Router {
     Router::new().route("/healthz", get(healthz)).fallback(|| async { not_ready("resyncing") })
 }

@@ -47,7 +47,7 @@ struct Active {
     https: Option<Arc<web_console::Tls>>,
 }
 
-/// The TLS identity and rules for a new gateway.
+/// The TLS certificate and `pg_hba.conf` rules with which a gateway is started.
 pub struct ClientAccess {
     pub tls: Option<TlsIdentity>,
     pub rules: HbaRules,
@@ -63,7 +63,7 @@ fn read_limited(file: &Path) -> io::Result<String> {
 }
 
 impl Access {
-    /// Fails if the rules file or the certificates are invalid.
+    /// Loads the `pg_hba.conf` rules and the certificates, and fails if either is invalid.
     pub fn open(options: &StartOptions, security: &Security) -> Result<Access, Exit> {
         let access = Access {
             credentials: Credentials::open(&certificate_source(options), security)?,
@@ -86,7 +86,8 @@ impl Access {
         Ok(access)
     }
 
-    /// The text of the file; `None` if there is none.
+    /// The text of the `pg_hba.conf` rules file. `None` if the file does not exist and was not
+    /// named explicitly by an option.
     fn read_rules(&self) -> Result<Option<String>, Exit> {
         match read_limited(&self.rules_file) {
             Ok(text) => Ok(Some(text)),
@@ -144,7 +145,7 @@ impl Access {
         Some(self.credentials.as_ref()?.chain().seconds_left())
     }
 
-    /// Registers the gateway that later reloads update.
+    /// Registers the gateway, so that later reloads of the certificates and rules are passed to it.
     pub fn set_gateway(&self, gateway: &Arc<Gateway>) {
         let active = self.active.lock();
         *self.gateway.lock() = Arc::downgrade(gateway);
@@ -271,7 +272,8 @@ fn row(number: Option<i32>, [file, line]: [Datum; 2], rule: Result<&Rule, &str>)
     row
 }
 
-/// Reloads everything at each SIGHUP, and polls the certificate files in between.
+/// Reloads the node's access configuration, including its certificates and `pg_hba.conf`, at each
+/// SIGHUP. In between, it polls the certificate files for changes.
 pub async fn reload_on_hangups(access: Arc<Access>, mut hangups: Signal) {
     loop {
         let is_hangup = match tokio::time::timeout(POLL_INTERVAL, hangups.recv()).await {

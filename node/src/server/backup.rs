@@ -22,7 +22,7 @@ use transport::{Caller, Class, Route, Service, Transport};
 use super::Server;
 use crate::cli::StartOptions;
 
-/// The `--archive` options of the last start.
+/// The file in the data directory that stores the `--archive` options of the node's last start.
 const LAST_OPTIONS: &str = "archive-options.json";
 
 struct MemberCluster {
@@ -135,8 +135,9 @@ pub fn start(
     Ok(service)
 }
 
-/// Turns off the archive that a detached copy of a data directory inherited from its original. Also
-/// clears the stored `--archive` options, so that those given at this start are applied as changes.
+/// Turns off archiving in a copied data directory that has been detached from its original cluster,
+/// whose archive settings it inherited. Also clears the stored `--archive` options, so that the
+/// options given at this start are applied as changes.
 pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
     server.status.backup.configure(&off, IfUnavailable::Accept).await?;

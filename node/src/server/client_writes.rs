@@ -1,5 +1,5 @@
-//! Makes a client's first write and the decision to [abandon a new cluster](data_directory::rejoin)
-//! mutually exclusive.
+//! Decides the race between a client's first write and the node's decision to [abandon a cluster
+//! that it has just created](data_directory::rejoin), so that only one of the two happens.
 //!
 //! Upholds: D1
 
@@ -13,8 +13,8 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 
 #[derive(Default)]
 pub struct ClientWrites {
-    /// Whether commits may come from clients. False while the catalog is bootstrapped, because the
-    /// commits of that internal session are not client writes.
+    /// Whether the commits that arrive may be those of clients. False while an internal session
+    /// creates the initial catalog, because its commits must not count as client writes.
     has_clients: AtomicBool,
     is_allowed: OnceLock<bool>,
 }
@@ -24,8 +24,8 @@ impl ClientWrites {
         self.has_clients.store(true, Ordering::SeqCst);
     }
 
-    /// Rejects all client writes from now on. Returns false, and changes nothing, if one may
-    /// already have committed.
+    /// Rejects all client writes from now on. Returns false, and changes nothing, if a client write
+    /// may already have committed.
     pub fn forbid(&self) -> bool {
         !*self.is_allowed.get_or_init(|| false)
     }
@@ -35,7 +35,8 @@ impl ClientWrites {
     }
 }
 
-/// Forwards commits, but rejects those of sessions once [`ClientWrites`] forbids them.
+/// Forwards commits to `commits`, but rejects those of client sessions once [`ClientWrites`]
+/// forbids client writes.
 pub struct Guarded {
     pub commits: Arc<dyn Commit>,
     pub client_writes: Arc<ClientWrites>,

@@ -21,7 +21,8 @@ use super::standby;
 use crate::cli::{StartOptions, validate_home_regions};
 use crate::sql::bootstrap;
 
-/// The role and storage shard: from the data directory, or from the options for a new node.
+/// The node's role, and the part of the rows that it stores. Both come from the data directory, or
+/// from the options if the node is new.
 pub fn role(options: &StartOptions) -> Result<(Role, StorageShard), Exit> {
     let (role, share) = stored_or_requested_role(options)?;
     let problem = if options.ephemeral && role.votes() {
@@ -199,7 +200,8 @@ async fn join_if_new(
     Ok(admission)
 }
 
-/// The transport security of a node that is not a member yet, and the id that it requests.
+/// The TLS credentials with which a node asks to join a cluster, and the node id that it requests,
+/// if any.
 fn credentials(
     options: &StartOptions,
     known: Option<&Identity>,

@@ -1,5 +1,5 @@
-//! Connects the export of the commits that a failover lost to the SQL layer, which describes them
-//! as JSON and SQL.
+//! After a failover, the commits that never reached the new primary can be exported. This module
+//! connects that export to the SQL layer, which describes the commits as JSON and SQL.
 
 use std::io::Write;
 use std::path::Path;

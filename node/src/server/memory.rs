@@ -7,10 +7,12 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::cli::StartOptions;
 
-/// The default budget's share of the available memory. The rest covers stacks, fragmentation, and
-/// what statements allocate between two checks.
+/// The default memory limit of a node, as a percentage of the available memory. The remainder is
+/// left for stacks, fragmentation, and the memory that statements allocate between two checks of
+/// the limit.
 const NODE_PERCENT: u64 = 60;
-/// The minimum that a default budget leaves for statements, however large the caches are.
+/// The default memory limit of a node exceeds the size of its caches by at least this much, so that
+/// statements have memory to work with.
 const WORKING_BYTES: u64 = 256 << 20;
 
 pub fn budget(options: &StartOptions) -> Budget {
@@ -46,7 +48,8 @@ fn ram_bytes(meminfo: &str) -> Option<u64> {
     Some(total.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
-/// The lowest limit of the process's control group and its ancestors, in version 1 or 2.
+/// The lowest memory limit of the process's cgroup and its ancestors. Supports cgroup versions 1
+/// and 2.
 fn cgroup_bytes(mount: &Path, membership: &str) -> Option<u64> {
     let of_hierarchy = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;

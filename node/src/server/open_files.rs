@@ -1,4 +1,5 @@
-//! The open-file limit, divided so that clients can never take the descriptors that commits need.
+//! Divides the open-file limit, so that client connections can never take the file descriptors that
+//! commits need.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,6 @@
-//! Restarts the node in place with `exec`, which keeps its process id. A resync, a rejoin and a
-//! recovery need this.
+//! Restarts the node in place with `exec`, which keeps its process id. A restart is needed, for
+//! example, to copy the node's storage again, to rejoin the cluster, and to recover from a lost
+//! quorum.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -7,8 +8,8 @@ use std::path::PathBuf;
 use exit::Exit;
 use rustix::process::{WaitOptions, wait};
 
-/// The running executable, even if its file has been replaced: an unplanned restart must not
-/// upgrade the node.
+/// The path of the running executable, which stays valid even if the binary on disk has been
+/// replaced. A restart uses it so that it does not upgrade the node by accident.
 const PROGRAM: &str = "/proc/self/exe";
 const PROCESS_NAME: &str = "/proc/self/comm";
 
@@ -30,7 +31,7 @@ pub fn restore_process_name() {
     if let Some(name) = first.file_name()
         && std::fs::read(PROCESS_NAME).is_ok_and(|current| current == b"exe\n")
     {
-        // Best effort: the name is only for operators.
+        // Ignore a failure: the process name is only shown to operators, for example by `ps`.
         let _ = std::fs::write(PROCESS_NAME, name.as_encoded_bytes());
     }
 }

@@ -19,13 +19,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::http::{NodeStatus, Phase};
 
-/// How long a drain waits for open transactions.
+/// How long a node that is being drained of its clients waits for their open transactions to end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Endpoints are assumed to have rerouted when no client has connected for this long. They poll
-/// four times a second.
+/// A draining node assumes that the `quorate endpoint` proxies have stopped sending it clients once
+/// no client has connected for this long. The proxies poll four times a second.
 const REROUTED_AFTER: Duration = Duration::from_secs(1);
-/// The longest time to wait for endpoints to reroute. The wait needs a limit, because clients that
-/// connect directly may keep arriving.
+/// The longest time that a draining node waits for `quorate endpoint` proxies to send new clients
+/// elsewhere. The wait needs a limit, because clients that connect directly may keep arriving.
 const REROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
@@ -158,8 +158,9 @@ pub async fn serve(
             if let Some(gateway) = &gateway {
                 tokio::select! {
                     () = until_rerouted(gateway) => {}
-                    // `quorate node drain` may already have returned to the operator, so treat a
-                    // signal here as an ordinary stop, not as a forced one.
+                    // Treat a signal here as an ordinary stop, not as a forced one that interrupts
+                    // a drain. `quorate node drain` may already have returned, so the operator may
+                    // regard the drain as finished.
                     () = stops.wait() => break,
                 }
             }

@@ -36,7 +36,8 @@ fn seed_archive(
     Ok(Some((url.parse()?, options.backup.change()?.key_file)))
 }
 
-/// Waits until one of the addresses answers. Fails if that cluster can never be this one's primary.
+/// Tries `addresses` until a node answers, and returns the description of its cluster. Fails if
+/// that cluster can never be the primary of this standby.
 async fn find_primary(addresses: &[String], config: &TransportConfig) -> Result<Description, Exit> {
     let mut last_logged = std::collections::HashMap::new();
     loop {
@@ -159,8 +160,9 @@ fn failed(error: replication::Error) -> Exit {
     Exit::failure(format!("could not start replication: {error}"))
 }
 
-/// Initializes replication, and waits until a standby has its initial copy of the rows. Returns a
-/// number that identifies this seeding, which [`until_reseeded`] needs to detect a later one.
+/// Initializes replication, and waits until a standby has its initial copy of the primary's rows.
+/// Returns a number that identifies this copy. [`until_reseeded`] uses it to detect that the
+/// standby has been copied anew.
 pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let replication = &status.replication;
@@ -199,8 +201,9 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Completes with an error if `--standby-of` now names a cluster of a different global database
-/// than the one that this data directory belongs to. Otherwise it never completes.
+/// Returns an error if `--standby-of` now names a cluster that is unrelated to this data directory,
+/// that is, not its primary or one of that primary's standbys. Otherwise the future never
+/// completes.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,
@@ -208,10 +211,12 @@ pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     }
 }
 
-/// Fails if a new address in `--standby-of` belongs to a different global database. Addresses that
-/// were accepted earlier are not checked again. If a different global database answers at one of
-/// those, the primary has lost its data or was replaced; this cluster may then have the only copy,
-/// so it keeps serving.
+/// Fails if a newly added address in `--standby-of` belongs to a different *global database*, which
+/// is a primary cluster together with its standbys.
+///
+/// Addresses that were accepted earlier are not checked again. If a different global database
+/// answers at one of those, the primary has lost its data or was replaced. This cluster may then
+/// have the only copy of the data, so it keeps serving.
 async fn check_upstream(server: &Server) -> Result<(), Exit> {
     let (addresses, replication) =
         (upstream(&server.options, &server.directory), &server.status.replication);
@@ -230,8 +235,9 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
         if !new.is_empty() {
             let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
             let own = replication.status();
-            // Skip the check if this cluster has been promoted to primary, because an unrelated
-            // cluster may now have the old primary's address.
+            // Fail if the address belongs to an unrelated primary. Skip this check if this cluster
+            // has been promoted to primary, because an unrelated cluster may now have the old
+            // primary's address.
             if own.global_id != primary.global_id.to_string()
                 && own.role != topology::ClusterRole::Primary
             {

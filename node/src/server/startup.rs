@@ -126,8 +126,8 @@ impl Server {
     }
 }
 
-/// The steps before the journals open: a joining node fetches its storage snapshot, and an
-/// unfinished quorum recovery continues.
+/// Prepares storage before the journals are opened. A joining node fetches a copy of the rows, and
+/// an interrupted recovery from a lost quorum is resumed.
 async fn prepare_storage(
     admission: Option<Admission>,
     directory: &mut DataDirectory,
@@ -167,9 +167,9 @@ fn member_config(
     }
 }
 
-/// Opens the node's roles. If corrupt or missing files prevent that, asks the peers for permission
-/// to replace this node. If one agrees, the returned error requests a restart, after which the node
-/// rejoins the cluster.
+/// Opens the node's roles. If corrupt or missing files prevent that, asks the other nodes for
+/// permission to discard this node's data and join again. If one agrees, the returned error
+/// requests a restart, after which the node rejoins the cluster.
 async fn open_member(
     config: MemberConfig,
     directory: &DataDirectory,

@@ -71,8 +71,9 @@ pub fn read_password(file: &Path) -> Result<String, Exit> {
     Ok(password.to_owned())
 }
 
-/// Stores the password for [`ensure`] and for `quorate sql`. Keeps an existing file, which may be
-/// the only copy of another password.
+/// Writes the admin password to a file in the data directory, where [`ensure`] and `quorate sql`
+/// read it. An existing file is not overwritten, because it may be the only copy of another
+/// password.
 pub fn store_password(directory: &DataDirectory, password: &str) -> Result<(), Exit> {
     let path = directory.file(PASSWORD_FILE);
     if path.exists() { Ok(()) } else { write_private(&path, format!("{password}\n").as_bytes()) }

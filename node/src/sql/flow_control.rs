@@ -1,13 +1,13 @@
-//! Keeps bulk loads and large transactions from running ahead of storage, on this node and on the
-//! others.
+//! Slows down bulk loads and large transactions, so that storage on this node and on the others can
+//! keep up.
 //!
 //! A commit waits for a journal quorum, but not for other nodes to apply it, nor for compaction. A
 //! node that falls behind in applying or compacting cannot give its clients a snapshot. So a large
-//! internal commit first waits until the other members have reached the watermark that this node
-//! had half a second ago, and until no storage engine is congested.
+//! internal commit first waits until the other nodes have reached the watermark that this node had
+//! half a second ago, and until no storage engine is behind with compaction.
 //!
-//! Each wait is kept short, because leases and job claims are renewed only by commits and could
-//! expire during a long wait.
+//! Each wait is kept short, because leases and the claims on background jobs are renewed only by
+//! commits, and could expire during a long wait.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -62,10 +62,10 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// Returns the *probe*, a request to the other nodes to catch up, that a large commit must wait
-    /// for, if any. That is the last probe if it is still unanswered after `PROBE_INTERVAL`, or a
-    /// new probe if the last one found a node behind with compaction. Also sends the periodic probe
-    /// when it is due.
+    /// Decides whether a large commit must wait for the other nodes, and if so returns the *probe*
+    /// to wait for: a request to those nodes to catch up. It is the last probe if that is still
+    /// unanswered after `PROBE_INTERVAL`, or a new probe if the last one found a node behind with
+    /// compaction. This also sends the periodic probe when it is due.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {
@@ -107,11 +107,13 @@ impl FlowControl {
     }
 }
 
-/// Waits until storage has applied `tau` and is no longer behind with compaction (*congested*), for
-/// at most [`WAIT_MAX`]. Returns whether it is still congested.
+/// Waits until storage has applied the commits up to `tau` and is not *congested*, that is, not
+/// behind with compaction. Waits for at most [`WAIT_MAX`], and returns whether storage is still
+/// congested.
 async fn settle(storage: &Storage, tau: Timestamp) -> bool {
     let settled = async {
-        // Fails only if the node is stopping, which needs no wait.
+        // Ignore the error: this wait fails only if the node is stopping, and then there is nothing
+        // to wait for.
         let _ = storage.wait_for(tau).await;
         while storage.is_congested() {
             tokio::time::sleep(CONGESTION_POLL).await;

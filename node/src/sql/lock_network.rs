@@ -1,5 +1,5 @@
-//! Starts this node's lock table, sends lock requests between nodes, and hands row locks over in a
-//! planned leader transfer.
+//! Starts this node's lock table, and sends lock requests between nodes. In a planned transfer of a
+//! shard's leadership, it also passes the row locks to the new leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long this node's stalled disk is given to recover after a leader transfer, before the locks
-/// of this node's sessions are released.
+/// After this node has transferred its leadership because its disk is stalled, how long the disk
+/// has to recover before the locks of this node's sessions are released.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// Starts this node's lock table, and returns the router for lock requests. Every node has a lock
@@ -53,7 +53,7 @@ struct Cluster {
     heartbeats: Arc<Heartbeats>,
     journals: Arc<journal::Node>,
     shards: ShardMap,
-    /// Nodes whose last request failed.
+    /// The nodes that failed to answer the last request sent to them.
     failed: Arc<Mutex<BTreeSet<u32>>>,
 }
 
@@ -132,11 +132,12 @@ impl LockService {
         self.heartbeats.disk_health(self.membership.node_id()) == Some(DiskHealth::Stalled)
     }
 
-    /// Releases the locks of this node's sessions if its disk is still stalled after `STALL_GRACE`.
+    /// Releases the locks of this node's sessions if the node's disk is still stalled after
+    /// `STALL_GRACE`.
     ///
-    /// These sessions cannot finish their transactions: storage applies no commits, or Raft cannot
-    /// store the new term and so does not report the new leader. Their locks would block sessions
-    /// on other nodes for a whole lease, or longer.
+    /// These sessions cannot finish their transactions, because storage applies no commits, or
+    /// because Raft cannot store a new term and so does not report the new leader. Their locks
+    /// would block sessions on other nodes until the locks' leases expire, or longer.
     async fn release_if_still_stalled(self: Arc<Self>, own_locks: CopiedLocks) {
         tokio::time::sleep(STALL_GRACE).await;
         if self.is_disk_stalled() {

@@ -1,4 +1,5 @@
-//! The node's side of [`NodeView`]: table sizes, `sys` views and garbage collection.
+//! Implements [`NodeView`], through which query processors get table sizes, the rows of `sys` views
+//! and garbage collection from the node.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ const SAMPLED_ROWS: usize = 1_000;
 /// The maximum number of rows that are read to estimate a table's size.
 const COUNTED_ROWS: usize = 200_000;
 
-/// The node as its query processors see it.
+/// Gives query processors access to the node's state, such as its storage, cluster membership and
+/// journals.
 pub struct View {
     pub storage: Arc<dyn ReadStorage>,
     pub garbage: Arc<GarbageCollector>,

@@ -39,13 +39,15 @@ pub fn forward_cancel(services: Arc<Services>) -> ForwardCancel {
         let services = services.clone();
         Box::pin(async move {
             let request = Request::Signal { process_id, signal: Signal::CancelWithKey(key) };
-            // The protocol has no answer to a CancelRequest.
+            // Ignore the result, because the PostgreSQL protocol sends no answer to a
+            // CancelRequest.
             let _ = services.ask_cluster(request).await;
         })
     })
 }
 
-/// Forwards a CancelRequest to the other clusters of the global database.
+/// Forwards a CancelRequest to the other clusters that replicate the same data: the primary and its
+/// standbys.
 pub fn cancel_in_other_clusters(replication: Arc<replication::Replication>) -> ForwardCancel {
     Arc::new(move |process_id, key| {
         Box::pin(replication.clone().cancel_in_other_clusters(process_id, key))
@@ -57,12 +59,12 @@ struct Client {
     heartbeats: Arc<Heartbeats>,
     journals: Arc<journal::Node>,
     shards: ShardMap,
-    /// Nodes whose last request failed.
+    /// The nodes that failed to answer the last request sent to them.
     failed: Mutex<BTreeSet<u32>>,
 }
 
 impl Client {
-    /// Whether the node failed both the last request and the last heartbeat.
+    /// Whether `node` failed to answer both the last request and the last heartbeat sent to it.
     fn is_suspect(&self, node: u32) -> bool {
         self.failed.lock().contains(&node) && self.heartbeats.last_response(node).is_none()
     }
@@ -78,9 +80,9 @@ impl PeerNetwork for Client {
         nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()
     }
 
-    /// The node that allocates values for the sequence with this key: the leader of the key's
-    /// shard, since leadership moves to where the writers are. If the leader serves no SQL or is
-    /// unreachable, the reachable SQL node with the lowest id is used.
+    /// The node that hands out the values of the sequence with this key for the whole cluster. It
+    /// is the leader of the key's shard, because leadership moves to the nodes that write. If the
+    /// leader serves no SQL or is unreachable, it is the reachable SQL node with the lowest id.
     fn sequence_allocator(&self, key: &[u8]) -> u32 {
         let own = self.membership.node_id();
         let mut nodes = self.nodes();

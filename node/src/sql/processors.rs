@@ -151,7 +151,8 @@ fn half_of_memory() -> u64 {
     kibibytes.unwrap_or(0) * 1_024 / 2
 }
 
-/// Accepts control requests from the node's user and from root.
+/// Listens on a Unix socket in the data directory for requests that manage the query processors.
+/// Only the node's operating system user and root may send them.
 pub fn serve_control_socket(
     data_directory: &Path,
     processors: Arc<Processors>,

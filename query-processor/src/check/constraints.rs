@@ -94,7 +94,8 @@ fn foreign_key(
     Ok((is_full && nulls < values.len()).then(|| detail.to_owned()))
 }
 
-/// Runs the check that COMMIT runs for a deferred constraint.
+/// Checks one row against `constraint`, with the same code that COMMIT uses for a deferred
+/// constraint.
 fn recheck(table: &Table<'_>, constraint: Oid, key: &Bytes, values: Row) -> SqlResult<Violation> {
     const VIOLATIONS: [&str; 3] = [
         sqlstate::FOREIGN_KEY_VIOLATION,

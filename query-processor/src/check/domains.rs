@@ -25,8 +25,8 @@ pub struct DomainCheck {
     bound: HashMap<(Oid, String), Expr>,
 }
 
-/// Maps each constraint that a value fails, by its name in the report, to the kind of violation or
-/// to the error from evaluating the constraint.
+/// The domain constraints that a value fails, keyed by the name under which each is reported. The
+/// entry is the kind of violation, or the error if evaluating the constraint failed.
 type Failures = HashMap<String, SqlResult<ProblemKind>>;
 
 impl DomainCheck {

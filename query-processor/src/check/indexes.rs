@@ -32,12 +32,14 @@ pub struct IndexCheck {
     reindex: String,
     first_key: Bytes,
     hasher: RandomState,
-    /// For each bucket of index keys, the sum of the hashes of the expected entries minus those of
-    /// the stored entries. Zero means that they match.
+    /// Index keys are divided into buckets. For each bucket, this is the sum of the hashes of the
+    /// entries that the rows call for, minus the sum for the entries that are stored. Zero means
+    /// that the two sets match.
     sums: Vec<u64>,
     is_vector: bool,
-    /// For a vector index, a cache of its sets of centroids (*generations*), with the value of the
-    /// index's state row for which they were read.
+    /// For a vector index, a cache of its sets of centroids (*generations*). It is stored with the
+    /// index's `State` at the time that the centroids were read, which shows whether it is still
+    /// current.
     generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
@@ -46,8 +48,8 @@ enum EntryStatus {
     Matches(String),
     Stale(String),
     Orphan(String),
-    /// The row is unreadable or the index expression fails on it. The row scan has already reported
-    /// that problem.
+    /// The index entry cannot be checked, because its row is unreadable or the index expression
+    /// fails on that row. The scan of the rows has already reported that problem.
     Unknown,
 }
 
@@ -105,13 +107,14 @@ impl IndexCheck {
         }
     }
 
-    /// Whether the entry was written by a vector index's background job. Such entries may be stale.
+    /// Whether the entry belongs to a vector index and was written by the background job that
+    /// assigns entries to centroids. Such an entry may be out of date without being corrupt.
     fn is_background_entry(&self, entry: &StoredRow) -> bool {
         self.is_vector && is_background_key(&entry.key)
     }
 
-    /// Marks every bucket of hash sums as mismatched, so that every index entry is looked up
-    /// individually.
+    /// Treats the whole index as suspect, so that every entry is looked up individually. Normally
+    /// only the entries of buckets with a non-zero value in `sums` are.
     pub fn suspect_all(&mut self) {
         self.sums.fill(1);
     }
@@ -132,8 +135,8 @@ impl IndexCheck {
         };
         for entry in entries.iter().filter(|entry| self.sums[self.bucket(&entry.key)] != 0) {
             if let Some(value) = table.environment.get(&entry.key)? {
-                // If the entry belongs to this row but has wrong INCLUDE columns, `look_up_row`
-                // reports it.
+                // The entry points to this row, so it is neither missing nor a duplicate. If its
+                // INCLUDE columns are wrong, `look_up_row` reports that.
                 if row_key(table, &value).is_some_and(|key| key == stored.key) {
                     continue;
                 }
@@ -156,7 +159,8 @@ impl IndexCheck {
     }
 
     /// Looks up the row that an index entry points to, and reports the entry if it is stale or has
-    /// no row. Skips entries in buckets whose hash sums match.
+    /// no row. Skips the entry if the checksum of its bucket of keys (`sums`) shows no difference
+    /// between index and table.
     pub fn look_up_row(
         &self,
         table: &Table<'_>,
@@ -191,7 +195,8 @@ impl IndexCheck {
         })
     }
 
-    /// A stored row with its expected entries; `None` if they cannot be computed.
+    /// Decodes a stored row, and computes the entries that this index should have for it. `None` if
+    /// either step fails.
     fn decode(
         &self,
         table: &Table<'_>,

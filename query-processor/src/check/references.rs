@@ -1,5 +1,5 @@
-//! Checks the catalog of one database: every OID resolves, links that are stored at both ends
-//! agree, and stored SQL binds.
+//! Checks the catalog of one database: every OID refers to an existing object, links between two
+//! objects are recorded in both, and the names in stored SQL resolve.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -43,7 +43,8 @@ impl Reference {
             }
             Reference::Relation(oid) => oid == 0 || catalog.relation(oid).is_some(),
             Reference::Index(oid) => catalog.table_of_index(oid).is_some(),
-            // A missing table is reported once, not for each of its columns.
+            // If the whole table is missing, treat the column as present. The missing table is then
+            // reported once, not again for each of its columns.
             Reference::Column(table, number) => catalog.relation(table).is_none_or(|table| {
                 number <= 0 || table.column_by_number(number).is_some_and(|one| !one.dropped)
             }),
@@ -110,7 +111,7 @@ pub fn descriptors(environment: &StatementEnvironment) -> SqlResult<Vec<Descript
     Ok(all)
 }
 
-/// The references of a descriptor that do not resolve.
+/// The objects that `descriptor` refers to but that do not exist in `catalog`.
 pub fn missing(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Reference> {
     parts(catalog, descriptor).iter().flat_map(|part| part.missing(catalog)).collect()
 }
@@ -167,8 +168,8 @@ impl Part {
     }
 }
 
-/// Lists the object of `descriptor`, followed by its separately droppable parts such as triggers,
-/// each with the objects that it refers to.
+/// Lists the object that `descriptor` defines, followed by those of its parts that can be dropped
+/// separately, such as triggers. Each entry also lists the objects that it refers to.
 fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
     use Reference::{Function, Object, Role, Schema, Type};
     let global = |kind, name| Part::new(kind, &quote_identifier(name));
@@ -231,7 +232,8 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
 }
 
 fn policy_parts(catalog: &Catalog, security: &catalog::row_security::RowSecurity) -> Vec<Part> {
-    // The policies of a dropped table are never read.
+    // If the table has been dropped, its policies are never read again, so there is nothing to
+    // check.
     let Some(table) = catalog.relation(security.table) else { return Vec::new() };
     let table = qualified(catalog, table.schema, &table.name);
     let parts = security.policies.iter().map(|policy| {
@@ -303,7 +305,8 @@ fn relation_parts(catalog: &Catalog, relation: &Relation) -> Vec<Part> {
 
 const RECREATE_TABLE: &str = "copy the rows to a new table and drop this one";
 
-/// Checks that both tables of a foreign key or a partition link record it.
+/// Checks that each foreign key, and each link between a partition and its parent, is recorded in
+/// the descriptors of both tables.
 fn check_links(catalog: &Catalog, relation: &Relation, reporter: &mut Reporter) {
     let name = |table: &Relation| qualified(catalog, table.schema, &table.name);
     let kind = ProblemKind::BrokenReference;
@@ -328,8 +331,8 @@ fn check_links(catalog: &Catalog, relation: &Relation, reporter: &mut Reporter) 
     }
 }
 
-/// Checks that the SQL of views and defaults binds. `table::check` binds a table's other
-/// expressions.
+/// Checks that the stored SQL of views and column defaults still resolves against the catalog.
+/// `table::check` does the same for a table's other expressions.
 fn check_stored_sql(
     environment: &StatementEnvironment,
     relation: &Arc<Relation>,

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use types::{SqlError, SqlResult, sqlstate};
 
-/// Examples kept for each problem. Further violations are only counted.
+/// The number of example violations that are reported for each problem. Further violations are only
+/// counted.
 const MAXIMUM_EXAMPLES: usize = 5;
 const MAXIMUM_EXAMPLE_CHARS: usize = 300;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -105,7 +106,8 @@ pub struct Skipped {
 pub struct Reporter {
     sink: Box<dyn FnMut(Event) -> bool + Send>,
     database: Option<String>,
-    /// The count and examples of unsent violations, by object, kind and repair.
+    /// The violations that have not been sent to the client yet: their count and some examples,
+    /// keyed by the object, the kind of problem and the suggested repair.
     pending: BTreeMap<(String, ProblemKind, String), (u64, Vec<String>)>,
     totals: Totals,
     expected_tables: u64,
@@ -178,8 +180,8 @@ impl Reporter {
         }
     }
 
-    /// Records that an expression of the object failed, unless the node or the cluster is the
-    /// cause.
+    /// Reports that evaluating an expression of `object` failed. An error that is caused by the
+    /// node or the cluster, not by the object, is returned instead.
     pub(super) fn expression_error(
         &mut self,
         object: &str,
@@ -208,13 +210,14 @@ impl Reporter {
         Ok(())
     }
 
-    /// Discards the violations since the last flush, and restores earlier totals.
+    /// Discards the violations recorded since the last flush and resets the totals to `totals`, so
+    /// that the check of a table can start over.
     pub(super) fn roll_back(&mut self, totals: Totals) {
         self.pending.clear();
         self.totals = totals;
     }
 
-    /// Sends the last event.
+    /// Flushes the pending output, and sends the event that ends the check: `Finished` or `Failed`.
     pub fn finish(mut self, result: SqlResult<()>) {
         let (flushed, totals) = (self.flush(), self.totals);
         (self.sink)(match result.and(flushed) {

@@ -1,12 +1,12 @@
 //! The scans that check one table.
 //!
-//! 1. Scan the rows: check their constraints, and add the index entries that they should have to a
-//!    fingerprint per index.
-//! 2. Scan each index and subtract its entries from the fingerprint.
+//! 1. Scan the rows: check their constraints, and add the hashes of the index entries that they
+//!    should have to a checksum (the *fingerprint*) per index.
+//! 2. Scan each index and subtract the hashes of its entries from the fingerprint.
 //! 3. Only if a fingerprint is not zero: scan both again, and look up the entries that may differ.
 //!
-//! Steps 1 and 2 need one snapshot. If it had to be replaced because of its age, step 3 looks up
-//! every entry instead: a single lookup is valid in any snapshot.
+//! Steps 1 and 2 must read the same snapshot. If it had to be replaced because of its age, step 3
+//! looks up every entry instead, because a single lookup is valid in any snapshot.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,8 +32,9 @@ use crate::jobs::system_session::SystemSession;
 /// The number of rows that the check reads at a time. It is small, because one row can be several
 /// megabytes.
 const BATCH_ROWS: usize = 16;
-/// How long the check uses one transaction before it begins another. A transaction's memory grows,
-/// because it records every foreign key and exclusion lookup.
+/// How long `quorate check` uses one transaction before it begins another. This bounds memory,
+/// because a transaction records every lookup that it makes for a foreign key or an exclusion
+/// constraint.
 const TRANSACTION_TIME: Duration = Duration::from_millis(200);
 /// The maximum number of attempts to check one table. The check starts over if DDL changes the
 /// table between two of its snapshots.
@@ -68,8 +69,8 @@ pub fn check(
             Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
                 reporter.corrupt_storage(&object, error.message());
             }
-            // Another node no longer keeps the check's snapshot. That is not damage to the table,
-            // so fail the check.
+            // Another node has discarded the row versions of the snapshot that the check reads. The
+            // table is not damaged, so return an error instead of reporting a problem.
             Err(error) if error.sqlstate() == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
                 return Err(error);
             }
@@ -96,7 +97,8 @@ pub struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Identifies a row by its primary key, or by all columns if there is none.
+    /// Describes a row for the report: by its primary key, or by all its columns if the table has
+    /// no primary key.
     pub fn describe_row(&self, row: &[Datum]) -> String {
         let relation = self.codec.relation();
         let columns: Vec<usize> = match self.codec.primary() {
@@ -108,7 +110,7 @@ impl Table<'_> {
         format!("row {}", text.unwrap_or_else(|error| format!("({})", error.message())))
     }
 
-    /// Identifies a row that cannot be read.
+    /// Describes a row by its key alone, for reporting a row that cannot be decoded.
     pub fn describe_key(&self, key: &[u8]) -> String {
         let StatementEnvironment { catalog, formats, .. } = self.environment;
         let text = crate::execution::expressions::describe_key(

@@ -108,7 +108,7 @@ impl CursorPosition {
         CursorPosition { tables, ..CursorPosition::default() }
     }
 
-    /// Marks the position as belonging to a held cursor whose transaction has committed.
+    /// Marks the position as belonging to a WITH HOLD cursor whose transaction has committed.
     pub fn into_held(self) -> CursorPosition {
         CursorPosition { held: true, ..self }
     }
@@ -206,7 +206,8 @@ fn was_deleted(
     if start >= end {
         return Ok(false);
     }
-    // A row that storage lacks at `start` was written by this transaction.
+    // If storage has no such row at the timestamp `start`, this transaction wrote the row itself,
+    // so no other transaction can have deleted it.
     let Some(first) = storage.get(key, start)? else { return Ok(false) };
     let Some(last) = storage.get(key, end)? else { return Ok(true) };
     let mut earlier = (start, first);

@@ -1,9 +1,9 @@
 //! Chooses for each execution of a cached statement between its generic plan and a custom plan for
 //! the parameters' values.
 //!
-//! Planning costs as much as a short statement, so the generic plan's [`Sensitivity`] to its
-//! parameters decides whether to plan again. In doubtful cases the first executions try custom
-//! plans, as in PostgreSQL.
+//! Planning takes as long as running a short statement. So a custom plan is made only if the best
+//! plan may depend on the values, which the generic plan's [`Sensitivity`] tells. In doubtful cases
+//! the first executions try custom plans, as in PostgreSQL.
 
 use std::sync::Arc;
 
@@ -73,8 +73,8 @@ impl GenericPlan {
         values: &[Datum],
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
-        // Use the generic plan if it is final, or if parameter values are missing, as they may be
-        // under EXPLAIN.
+        // Return `None`, which selects the generic plan, if that plan serves all parameter values,
+        // or if some values are missing, as they may be under EXPLAIN.
         if self.is_final() || values.len() < self.plan.parameters.len() {
             return Ok(None);
         }

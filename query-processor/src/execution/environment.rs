@@ -178,10 +178,12 @@ impl StatementEnvironment {
         self.constraint_reads.get_or_init(Arc::default)
     }
 
-    /// Commits the buffered rows of fresh tables ahead of the transaction, if there are enough.
+    /// Commits the buffered rows of tables that this transaction has created, ahead of its COMMIT,
+    /// once enough of them have accumulated.
     pub fn flush_bulk(&self) -> SqlResult<()> {
-        // A cursor's query never commits rows ahead: it may resume after a later savepoint, and a
-        // rollback to that savepoint could not undo them.
+        // Do not commit rows ahead from a cursor's query. The query may resume after a later
+        // savepoint, and a rollback to that savepoint could not undo rows that are already
+        // committed.
         if !self.modes.may_flush() || self.view().is_some() {
             return Ok(());
         }
@@ -195,7 +197,8 @@ impl StatementEnvironment {
         self.modes.may_flush() && self.transaction.may_commit_ahead(writes)
     }
 
-    /// Commits rows of fresh tables, and runs `meanwhile` while waiting for them to become visible.
+    /// Commits `request`, which holds rows of tables that this transaction has created, ahead of
+    /// the transaction's COMMIT. Runs `meanwhile` while waiting for the rows to become visible.
     pub fn commit_ahead<T>(
         &self,
         request: CommitRequest,
@@ -263,8 +266,8 @@ pub fn describe_key(
         return Some(errors::table_detail("the catalog", None));
     }
     let relation = catalog.relation_of_table(table);
-    // For a schema conflict, `table` is a lock id derived from the relation's OID, not a storage
-    // id.
+    // If the conflict was with a schema change, `table` is not the id under which rows are stored,
+    // but an id derived from the relation's OID. Convert it back to that OID.
     let relation =
         relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;

@@ -31,8 +31,8 @@ impl Options {
                 "costs" => options.inner.costs = on()?,
                 "timing" => timing = Some(on()?),
                 "summary" => summary = Some(on()?),
-                // These are accepted and add no output: there are no shared buffers or per-session
-                // WAL counters.
+                // BUFFERS, SETTINGS and WAL are accepted but add no output. Quorate has no shared
+                // buffers and no per-session WAL counters.
                 "buffers" | "settings" => {
                     on()?;
                 }

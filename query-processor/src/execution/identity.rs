@@ -1,7 +1,7 @@
 //! SET ROLE and SET SESSION AUTHORIZATION.
 //!
-//! The login role may become any session user if it is a superuser. The session user may become any
-//! role that it holds with the SET option.
+//! If the role that logged in is a superuser, it may set any role as the session user. The session
+//! user may SET ROLE to any role of which it is a member with the SET option.
 
 use catalog::Catalog;
 use catalog::privileges::{can_set_role, is_superuser};

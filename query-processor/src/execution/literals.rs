@@ -28,8 +28,9 @@ pub struct LiteralReading {
     pub may_depend_on_clock: bool,
 }
 
-/// Holds the [`LiteralReading`] of the statement that is being planned: the settings for parsing
-/// its literals.
+/// Tracks how the literals of the statement that is being planned are parsed. Its
+/// [`LiteralReading`] has the settings to use, and records whether a literal may depend on the
+/// clock.
 #[derive(Default)]
 pub struct LiteralReader(Mutex<LiteralReading>);
 
@@ -42,8 +43,8 @@ impl LiteralReader {
         std::mem::take(&mut *self.0.lock())
     }
 
-    /// Records whether the literal `text` may depend on the clock. Returns the settings to read it
-    /// with.
+    /// Notes whether the literal `text` contains a word such as `now` or `today`, whose value
+    /// depends on the clock. Returns the settings with which to parse the literal.
     fn note_literal(&self, text: &str) -> Option<Arc<LiteralSettings>> {
         let is_relative =
             |word: &str| RELATIVE_TIMES.iter().any(|one| word.eq_ignore_ascii_case(one));

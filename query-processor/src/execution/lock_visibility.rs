@@ -43,17 +43,19 @@ impl CatalogPin {
         self.is_free.load(Ordering::Relaxed)
     }
 
-    /// A copy of this pin's current state, for a function that the statement calls.
+    /// A copy that is pinned or free exactly as `self` is now, for a function that the statement
+    /// calls.
     pub fn inherited(&self) -> CatalogPin {
         CatalogPin { is_free: AtomicBool::new(self.is_free()) }
     }
 
-    /// Pins the catalog until the guard is dropped.
+    /// Keeps the transaction from switching to a newer catalog until the returned guard is dropped.
     pub fn hold(&self) -> PinGuard<'_> {
         PinGuard { pin: self, was_free: self.is_free.swap(false, Ordering::Relaxed) }
     }
 
-    /// Pins the catalog if the plan uses relations.
+    /// If the plan uses any relation, keeps the transaction from switching to a newer catalog until
+    /// the returned guard is dropped.
     pub fn hold_for(&self, plan: &planner::plan::Statement) -> Option<PinGuard<'_>> {
         (!plan.relations.is_empty()).then(|| self.hold())
     }
@@ -79,9 +81,9 @@ pub fn stale_schema() -> SqlError {
     .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
 }
 
-/// Makes the transaction's next statement see the commits of the earlier holders of its advisory
-/// locks, without changing its catalog. Returns `false` if this database's schema has changed
-/// meanwhile. May block.
+/// Makes the transaction's next statement see what the earlier holders of its advisory locks have
+/// committed. The transaction keeps its catalog, so this returns `false` if the database's schema
+/// has changed since the snapshot. May block.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -93,9 +95,9 @@ pub fn catch_up(
         let checked = transaction.lock_horizon.beyond(snapshot);
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
-            // The catalog has changed. Continue if this database's own descriptors are unchanged.
-            // Do not move the snapshot in that case, because cluster-wide objects such as roles may
-            // have changed.
+            // The catalog has changed since the snapshot. The transaction can continue if the
+            // descriptors of its own database are unchanged. It then keeps its snapshot, because
+            // cluster-wide objects such as roles may have changed.
             let schema_at = |tau| services.own_descriptors(catalog.database, tau);
             if schema_at(since)? != schema_at(horizon)? {
                 return Ok(false);
@@ -108,9 +110,9 @@ pub fn catch_up(
     Ok(true)
 }
 
-/// Moves the transaction's snapshot forward to `horizon`, past another transaction's DDL, and
-/// returns the new catalog. Returns `None` if the transaction has written, or if a definition or
-/// row that it has read has changed. May block.
+/// Moves the transaction's snapshot forward to the timestamp `horizon`, past another transaction's
+/// DDL, and returns the new catalog. Returns `None` if the transaction has written, or if a
+/// definition or row that it has read has changed. May block.
 pub fn move_past_ddl(
     services: &Services,
     transaction: &Transaction,
@@ -137,8 +139,8 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
 }
 
 /// Under READ COMMITTED, asks the session to load a newer catalog for a function's next statement,
-/// and returns whether it did. Unless `is_needed` is set, the catalog is kept while an enclosing
-/// statement uses relations, because that statement could not be restarted afterwards.
+/// and returns whether it did. If an enclosing statement uses relations, the catalog is replaced
+/// only if `is_needed` is set, because that statement could not be restarted afterwards.
 pub fn follow_catalog_in_function(
     environment: &StatementEnvironment,
     is_needed: bool,

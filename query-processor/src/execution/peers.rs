@@ -41,7 +41,7 @@ pub fn signal_session(
     signal: Signal,
 ) -> SqlResult<bool> {
     let replies = ask_cluster_and_warn(environment, Request::Signal { process_id, signal })?;
-    // The session may have signalled itself.
+    // Check for interrupts at once, because the session may have sent the signal to itself.
     environment.check_interrupts_now()?;
     Ok(replies.responses.iter().any(|response| matches!(response, Response::Signalled(true))))
 }

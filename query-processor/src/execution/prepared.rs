@@ -23,7 +23,7 @@ pub const BATCH_ROWS: Threshold = Threshold::new(1_024, 1..=64);
 
 /// A statement that can be bound and executed.
 pub struct Prepared {
-    /// The text that error positions point into.
+    /// The SQL text of the statement. The positions in error messages refer to it.
     pub text: Arc<str>,
     /// The statement's index in `text`, which may hold several.
     pub position: usize,
@@ -37,9 +37,11 @@ pub struct Prepared {
     pub columns: Option<Arc<[OutputColumn]>>,
     pub from_sql: bool,
     pub prepared_at: i64,
-    /// The settings at preparation time, so that later plans parse literals to the same values.
+    /// The settings that were in effect when the statement was prepared. Later plans use them, so
+    /// that literals are parsed to the same values.
     pub literal_settings: Option<Arc<LiteralSettings>>,
-    /// Whether the last execution was short enough to run on the connection's thread.
+    /// Whether the statement's last execution was short enough to run directly on the connection's
+    /// thread, rather than on a worker thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
     /// Whether to plan for a fast first row, as for a cursor.
@@ -53,8 +55,8 @@ pub struct Prepared {
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// The role, the database and the epoch of [`crate::statistics::usage::Usage`] that cached counters
-/// belong to.
+/// What a statement's cached `pg_stat_statements` counters are valid for: the role, the database,
+/// and the epoch number of [`crate::statistics::usage::Usage`].
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {
@@ -148,7 +150,9 @@ impl Prepared {
         fits.then(|| Arc::clone(&cached.generic))
     }
 
-    /// Whether a new Parse of this text and these types would produce the same statement and plan.
+    /// Whether this prepared statement can be reused for a new Parse message with `text` and the
+    /// parameter types `given_types`, because parsing again would produce the same statement and
+    /// plan.
     pub fn equals_new_parse(
         &self,
         text: &str,
@@ -327,7 +331,7 @@ pub fn tag(kind: planner::plan::StatementKind, rows: u64) -> String {
     [word, itoa::Buffer::new().format(rows)].concat()
 }
 
-/// A column of text that comes from no table.
+/// Describes a result column of type `text` that does not come from a table.
 pub fn text_column(name: &str) -> OutputColumn {
     OutputColumn { name: name.to_owned(), ty: SqlType::new(TEXT), table: 0, attribute: 0 }
 }

@@ -14,9 +14,9 @@ use crate::execution::privileges::superseded::check_superseded;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
-/// Before a statement of a volatile function, asks the session to reload privileges if another
-/// transaction has changed them. Does nothing while a running statement depends on the current
-/// catalog.
+/// Called before each statement of a volatile function. Asks the session to reload privileges if
+/// another transaction has changed them. Does nothing while a running statement depends on the
+/// current catalog.
 pub fn follow_access_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.catalog_pin.is_free()
         && environment.services.has_newer_access(&environment.catalog)
@@ -50,15 +50,16 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     check_superseded(environment, statement)
 }
 
-/// Whether the role could select the columns of a stored key in every row, from the table or from
-/// one of its ancestors.
+/// Whether `role` may see the values in the stored key `key`: it must be allowed to select the
+/// key's columns in every row of the table, or of one of the table's ancestors.
 pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) -> bool {
     let Some(index) = index_of_key(table, key) else { return false };
     let ancestors = catalog.with_ancestors(table.oid);
     ancestors.iter().filter_map(|oid| catalog.relation(*oid)).any(|named| {
         let may_select = |part: &IndexColumn| {
             let IndexKey::Column(number) = part.key else { return false };
-            // Column numbers differ between a table and its parents.
+            // Find the column in `named` by its name, because `named` may be a parent of `table`,
+            // with different column numbers.
             let column = table.column_by_number(number).and_then(|own| named.column(&own.name));
             column.is_some_and(|one| {
                 has_column_privilege(catalog, role, named, one.number, 'r', false)
@@ -69,8 +70,8 @@ pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) 
     })
 }
 
-/// Fails if the table's policies changed after the snapshot, because they may not match its
-/// definition at the snapshot.
+/// Fails if row-level security applies and the table's policies changed after the snapshot. The
+/// current policies may not fit the table's definition at the snapshot.
 fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let role = used.check_as.unwrap_or(role);
     if !catalog.has_changed_policies(used.relation.oid)

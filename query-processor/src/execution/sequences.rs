@@ -1,9 +1,10 @@
-//! Sequence operations of a statement: finds the counter that applies.
+//! Implements a statement's sequence operations, by finding where the sequence's counter is kept.
 //!
 //! A temporary sequence keeps its counter in the session. A sequence that the transaction has
 //! restarted keeps it in the transaction's write set, so that a rollback undoes the restart and all
-//! values drawn since. Other sequences use the node's cached blocks, or in locking mode the block
-//! of the node that orders the sequence for the cluster.
+//! values drawn since. Other sequences draw from blocks of values that each node reserves and
+//! caches. In locking mode, they draw from the block of the one node that hands out the sequence's
+//! values for the whole cluster.
 
 use catalog::{Catalog, Relation, Sequence};
 use protocol::TableId;
@@ -31,7 +32,8 @@ pub fn find_sequence(catalog: &Catalog, oid: Oid) -> SqlResult<(&Relation, &Sequ
     Ok((relation, definition))
 }
 
-/// Updates the counter of a sequence that this transaction has restarted; `None` for any other.
+/// Applies `update` to the counter of sequence `oid`, if this transaction has restarted the
+/// sequence and so has the counter in its write set. Returns `None` otherwise.
 fn with_restarted<T>(
     transaction: &Transaction,
     oid: Oid,

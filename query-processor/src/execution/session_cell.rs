@@ -25,7 +25,7 @@ use crate::statistics::growth::TableGrowth;
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
 
-/// The last value of each sequence, and the sequence used last.
+/// The session's `currval` of each sequence, and the sequence that `lastval` refers to.
 pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
 
 struct Inner {
@@ -51,12 +51,13 @@ struct Inner {
     /// The cached cost parameters of the planner, with the `settings_epoch` at which they were
     /// read.
     cost_settings: Option<(u64, cost::Settings)>,
-    /// How many times functions have changed the session's catalog or transaction, and the latest
-    /// such change in the current transaction.
+    /// How many times a running function has replaced the session's catalog or transaction, for
+    /// example by DDL or COMMIT, and the result of the latest replacement in the current
+    /// transaction.
     changed: (u64, Option<FunctionChange>),
 }
 
-/// The session's current role under one catalog.
+/// The session's current role, as resolved in one version of the catalog.
 #[derive(Clone)]
 pub struct CurrentRole {
     pub oid: Oid,
@@ -72,7 +73,7 @@ struct ResolvedRole {
     role: CurrentRole,
 }
 
-/// A value for a parameter or for the current role.
+/// A new value for a setting or for the current role.
 #[derive(Clone)]
 enum Assignment {
     Setting(String, Option<String>),
@@ -120,12 +121,12 @@ pub struct SessionCell {
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
-    /// The running statements have no non-transactional effects, so they may be retried
-    /// automatically.
+    /// Whether the running statements may be retried automatically, which requires that they have
+    /// had no non-transactional effects.
     may_retry: AtomicBool,
     /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
-    /// `set_config` has made the transaction read-only.
+    /// Whether a call of `set_config` has made the transaction read-only.
     read_only_requested: AtomicBool,
     locks: OnceLock<Arc<locks::Handle>>,
 }
@@ -171,7 +172,8 @@ impl SessionCell {
         }
     }
 
-    /// Saves the state that the next query processor needs.
+    /// Saves the session state into `state`, so that another query processor can take over the
+    /// session.
     pub fn save(&self, state: &mut SessionState) {
         let inner = self.inner.lock();
         state.settings = inner.settings.values().clone();
@@ -198,7 +200,8 @@ impl SessionCell {
         })
     }
 
-    /// The lock handle, if some of its requests are still in flight.
+    /// The session's handle to the row and table lock service, if some of its lock requests are
+    /// still in flight.
     pub fn unsettled_locks(&self) -> Option<&Arc<locks::Handle>> {
         self.locks.get().filter(|handle| !handle.is_settled())
     }
@@ -266,8 +269,8 @@ impl SessionCell {
         self.read_only_requested.store(true, Ordering::Relaxed);
     }
 
-    /// Whether `set_config` has made the transaction read-only since the last call, and that was
-    /// not undone.
+    /// Whether `set_config` has made the transaction read-only since this method was last called,
+    /// and the transaction is still read-only.
     pub fn take_read_only_request(&self) -> bool {
         self.read_only_requested.swap(false, Ordering::Relaxed)
             && self.with_settings(|settings| settings.is_on("transaction_read_only"))
@@ -325,8 +328,9 @@ impl SessionCell {
     /// Sets a validated parameter. A rollback undoes it; with `local`, so does a commit.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
         let mut inner = self.inner.lock();
-        // Changing a `default_transaction_*` setting does not affect the open transaction. Fix the
-        // matching `transaction_*` setting at its current value, so that SHOW still reports it.
+        // Changing a `default_transaction_*` setting must not affect the open transaction. So set
+        // the matching `transaction_*` setting to its current value for the rest of the
+        // transaction, and SHOW still reports that value.
         if let Some(mode) = mode_defaulted_by(name) {
             let current = inner.settings.get(mode).map(str::to_owned);
             inner.set(Assignment::Setting(mode.to_owned(), current), true);
@@ -355,7 +359,8 @@ impl SessionCell {
         }
     }
 
-    /// The number of setting changes in this transaction, for [`SessionCell::undo_settings`].
+    /// The number of setting changes so far in this transaction. Passing it to
+    /// [`SessionCell::undo_settings`] later undoes the changes made in between.
     pub fn setting_mark(&self) -> usize {
         self.inner.lock().undo.len()
     }
@@ -401,14 +406,15 @@ impl SessionCell {
         self.inner.lock().changed.clone()
     }
 
-    /// Undoes the transaction's SET LOCAL changes, and its other setting changes unless it
-    /// `committed`.
+    /// Reverts settings at the end of a transaction. SET LOCAL changes are always undone, and other
+    /// changes are undone unless the transaction `committed`.
     pub fn transaction_ended(&self, committed: bool) {
         let mut inner = self.inner.lock();
         inner.changed.1 = None;
         inner.settings.formats().sent_tids.transaction_ended();
         let undo = std::mem::take(&mut inner.undo);
-        // Undo everything, then replay the plain SETs in order.
+        // Undo all setting changes of the transaction. If it committed, then reapply in order those
+        // that were not SET LOCAL.
         let mut kept = Vec::new();
         for entry in undo.into_iter().rev() {
             inner.assign(entry.before);
@@ -524,8 +530,8 @@ impl SessionCell {
         self.inner.lock().cursors.clone()
     }
 
-    /// The reported parameters whose values differ from those last sent to the client. `None` if no
-    /// setting has changed.
+    /// The settings to report to the client in ParameterStatus messages, because their values
+    /// differ from those last sent. `None` if no setting has changed since the last call.
     pub fn take_reports(&self) -> Option<Vec<(&'static str, String)>> {
         let mut inner = self.inner.lock();
         let epoch = inner.settings.epoch();
@@ -543,7 +549,8 @@ impl SessionCell {
         Some(changed)
     }
 
-    /// Marks the current values as sent, because the previous query processor has sent them.
+    /// Records the current values of the ParameterStatus settings as already sent to the client.
+    /// Used when a session arrives from another query processor, which has sent them.
     pub fn assume_reported(&self) {
         self.take_reports();
     }

@@ -22,8 +22,8 @@ pub fn visible_statements(environment: &StatementEnvironment, mut rows: Vec<Row>
     rows
 }
 
-/// Restricts `sys.transactions` and `sys.conflicts` to the reader's database, unless it may read
-/// all statistics, and decodes conflict keys.
+/// Limits the rows of `sys.transactions` and `sys.conflicts` to those of the reader's database,
+/// unless the reader may read all statistics. Also converts the keys of conflicts to readable text.
 pub fn visible_history(
     environment: &StatementEnvironment,
     relation: &str,
@@ -47,8 +47,8 @@ pub fn visible_history(
     rows.into_iter().filter_map(show).collect()
 }
 
-/// The table name and key text of a conflict. All system tables are shown as `pg_catalog`. The key
-/// is NULL unless the reader may read the table.
+/// The table name and the key, as text, for a row of `sys.conflicts`. Every system table is shown
+/// as `pg_catalog`. The key is NULL unless the current role may read the table.
 fn table_and_key(environment: &StatementEnvironment, table: &Datum, key: &Datum) -> (Datum, Datum) {
     let nothing = (Datum::Null, Datum::Null);
     let (Datum::Oid(table), Datum::Bytea(key)) = (table, key) else { return nothing };

@@ -33,11 +33,12 @@ pub struct TemporaryObjects {
 #[derive(Default)]
 struct Inner {
     descriptors: Vec<Descriptor>,
-    /// The last shared catalog, and the cached result of overlaying `descriptors` on it.
+    /// A cache: the shared catalog that was last used, and that catalog with the session's
+    /// temporary objects (`descriptors`) added.
     complete: Option<(Weak<Catalog>, Arc<Catalog>)>,
-    /// The counter and increment of each temporary sequence. The key includes the generation of the
-    /// sequence's definition, so that the earlier counter applies again if ALTER SEQUENCE is rolled
-    /// back.
+    /// The counter and increment of each temporary sequence. The key is the sequence's OID and the
+    /// generation (version number) of its definition, so that the earlier counter applies again if
+    /// ALTER SEQUENCE is rolled back.
     counters: BTreeMap<(Oid, u64), (Counter, i64)>,
     /// The ANALYZE result of each temporary table, with its encoded form. The encoding is cached
     /// because the session state is reported after every change.
@@ -123,7 +124,8 @@ impl TemporaryObjects {
         complete
     }
 
-    /// Adopts the temporary objects of a committed transaction's catalog.
+    /// Replaces the session's temporary objects with those in `catalog`, the catalog of a
+    /// transaction that has just committed.
     pub fn keep(&self, catalog: &Catalog) {
         let mut inner = self.inner.lock();
         inner.descriptors = catalog.temporary_objects().collect();

@@ -40,8 +40,9 @@ pub fn read_write_set_too_late() -> SqlError {
     SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
 }
 
-/// Applies a `set_config` of a transaction mode, or rejects it. Returns whether `name` is one
-/// of [`MODES`].
+/// Handles a call of `set_config` on a setting such as `transaction_read_only`, and fails if it is
+/// too late in the transaction for that change. Returns whether `name` is one of these settings,
+/// [`MODES`].
 pub fn change_transaction_mode(
     transaction: &Transaction,
     session: &SessionCell,

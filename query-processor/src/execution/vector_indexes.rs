@@ -19,12 +19,12 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::row_work;
 use crate::execution::environment::StatementEnvironment;
 
-/// The cache is cleared when it holds this many indexes. Centroids larger than the byte limit are
-/// read for each statement.
+/// The centroid cache is cleared when it holds this many vector indexes. An index whose centroids
+/// exceed `MAXIMUM_CACHED_BYTES` is not cached, so each statement reads them again.
 const MAXIMUM_CACHED: Threshold = Threshold::new(64, 1..=2);
 const MAXIMUM_CACHED_BYTES: usize = 8 << 20;
-/// The maximum number of lists (clusters of vectors) in an `hnsw` index. Below it, the number is
-/// the square root of the row count.
+/// The maximum number of lists (clusters of vectors) in an `hnsw` index. Up to this limit, the
+/// number of lists is the square root of the row count.
 const LISTS_MAX: u64 = 1_000;
 /// The default number of lists of an `ivfflat` index, as in pgvector.
 const DEFAULT_LISTS: usize = 100;
@@ -68,8 +68,9 @@ pub fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
         .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "index is not a vector index"))
 }
 
-/// Trains and stores the centroids of a new index from the existing rows. An `hnsw` index on few
-/// rows is left untrained for the background job.
+/// Trains the centroids of a new vector index on the table's existing rows, and stores them. An
+/// `hnsw` index on too few rows is left untrained; a background job trains it once the table has
+/// grown.
 pub fn train(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,

@@ -68,8 +68,9 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         let message = format!("transaction ID {} is in the future", xid.0);
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
-    // A transaction past the age limit cannot commit, so it does not count as in progress, even if
-    // its session has not noticed that the client is gone.
+    // A transaction older than the maximum transaction age cannot commit. So it does not count as
+    // in progress, even if its session still exists because it has not noticed that the client is
+    // gone.
     let age_limit = u64::try_from(services.config.transaction_age.as_nanos()).unwrap_or(u64::MAX);
     let running = Request::Sessions(SessionFilter::Transaction(xid.0));
     if services.node.is_standby()
@@ -91,7 +92,8 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
     };
     let (status, tau) = match services.run_internal_transaction(make).await {
         Ok(decided) => decided,
-        // This is a standby: only the primary can abort the transaction.
+        // The abort was refused because this cluster is a standby. Only the primary can abort the
+        // transaction, so report it as still in progress.
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
             return Ok(Status::InProgress);
         }

@@ -24,12 +24,13 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 const REST_FACTOR: u32 = 4;
 /// A table that any node has analyzed this recently is skipped.
 const MINIMUM_INTERVAL_MICROSECONDS: i64 = 30_000_000;
-/// The most relations without statistics whose size is checked in one round.
+/// In one round, the automatic ANALYZE job checks the size of at most this many relations that have
+/// no statistics.
 const SIZE_CHECKS_PER_ROUND: usize = 100;
-/// The statistics of dropped relations are deleted once in this many rounds.
+/// The automatic ANALYZE job deletes the statistics of dropped relations once in this many rounds.
 const CLEANUP_ROUNDS: u64 = 60;
 
-/// Starts the job, which runs until `services` is dropped.
+/// Starts the background task that runs ANALYZE automatically. It runs until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
@@ -199,7 +200,7 @@ async fn analyze_throttled(
     Ok(())
 }
 
-/// Samples a table in time slices.
+/// Samples a table's rows for ANALYZE, working for a short time in each call.
 struct Sampler {
     cursor: Box<dyn ScanCursor>,
     sample: Sample,

@@ -59,8 +59,8 @@ async fn step(
     let mut contended: Vec<Bytes> = Vec::new();
     loop {
         let environment = system.begin().await?;
-        // Joins the hot-key queues of the contended rows, so that their writers wait for this
-        // commit.
+        // Wait for the write permits of the rows on which earlier attempts conflicted. Other
+        // writers of these rows then queue behind this commit.
         refresh_with_permits(&environment, &contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
@@ -87,9 +87,9 @@ async fn step(
                 }
                 *limit = (*limit / 2).max(1);
             }
-            // A retry is safe even after an unknown outcome, because writing the entries is
-            // idempotent. A smaller batch is less likely to outlast a leader or its conflict
-            // history.
+            // Retry with a smaller batch, which is less likely to be hit by a leader change or to
+            // be refused as too old. The retry is safe even after an unknown outcome, because
+            // writing the entries is idempotent.
             Err(_) => {
                 *limit = (*limit / 2).max(1);
                 tokio::time::sleep(PAUSE).await;

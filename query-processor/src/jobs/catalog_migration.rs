@@ -1,5 +1,6 @@
-//! Binds the definitions of cluster version 1 once the upgrade is finalized, and logs the indexes
-//! that need REINDEX.
+//! Migrates stored definitions from the format of cluster version 1 once the upgrade is finalized,
+//! by *binding* them: resolving the names in their SQL text. It also logs the indexes that need
+//! REINDEX.
 //!
 //! Every node runs this job. Each batch is an ordinary transaction, so if two nodes race, one
 //! commits and the other finds nothing left to do. Unbound definitions keep working, so the job may
@@ -20,14 +21,16 @@ use crate::execution::ddl::row_work::write_descriptors;
 use crate::services::Services;
 
 const RETRY: Duration = Duration::from_secs(1);
-/// How often the catalog is checked again after the migration is done. A transaction that began
-/// before the upgrade was finalized may still commit definitions in the old format.
+/// How often the catalog is checked for old-format definitions after its migration to the new
+/// format is done. A transaction that began before the upgrade was finalized may still commit such
+/// definitions.
 const RECHECK: Duration = Duration::from_secs(600);
 const BATCH_DESCRIPTORS: usize = 100;
-/// The settings that affect how a definition is bound.
+/// The settings that affect how the SQL text of a stored definition is interpreted.
 const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_path"];
 
-/// Starts the job, which runs until `services` is dropped.
+/// Starts the background task that migrates stored definitions to the current catalog format. It
+/// runs until `services` is dropped.
 pub(super) fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn(async move {
@@ -64,7 +67,8 @@ impl Migrator {
     /// of cluster version 1. Returns true if none were left.
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
         // Do nothing before the upgrade is finalized, on a standby, or while an online schema
-        // change runs. Such a job holds its own copy of its table's descriptor.
+        // change is running. A schema change job holds its own copy of its table's descriptor,
+        // which would not be migrated.
         if !services.allows(ClusterVersion::V2)
             || services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
@@ -129,8 +133,9 @@ impl Migrator {
     }
 }
 
-/// A session of an object's owner, with the settings that a new connection of that role would have.
-/// Parsing a constant may run a domain's check, which must run with the owner's privileges only.
+/// Opens an internal session as `role`, the owner of an object, with the settings that a new
+/// connection of that role would have. Parsing a constant in the object's definition may run a
+/// domain's check, which must run with the owner's privileges only.
 async fn owner_session(
     services: &Arc<Services>,
     catalog: &Catalog,

@@ -1,10 +1,11 @@
 //! Describes the commits that a failover lost, as JSON and as a script for psql.
 //!
 //! The *fork* is the last timestamp that the new primary received. The commits after it are read
-//! twice. The first pass, the survey, finds the catalog at the fork and the rows of large
-//! transactions, which reach their tables only after the commit point. The second pass describes
-//! each commit using the catalog at its timestamp. Rows that were committed ahead to a fresh table
-//! are spooled until the commit that defines the table.
+//! twice. The first pass, the *survey*, finds the catalog at the fork and the rows of large
+//! transactions, which reach their tables only after the commit that publishes them. The second
+//! pass describes each commit using the catalog at its timestamp. Rows that a transaction committed
+//! ahead to a table that it created are kept in a temporary file until the commit that defines the
+//! table.
 //!
 //! A commit holds only the new version of a row, so an insert and an update are indistinguishable.
 //! Index entries and statistics are omitted.
@@ -48,8 +49,8 @@ use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, is_block};
 
-/// A large transaction's description is split into JSON lines. Each has at most `PART_CHANGES`
-/// changes, and about `PART_BYTES` bytes of rows.
+/// The description of a transaction with many changes is split into several JSON lines. Each has at
+/// most `PART_CHANGES` changes, and about `PART_BYTES` bytes of rows.
 const PART_CHANGES: usize = 10_000;
 const PART_BYTES: usize = 1 << 20;
 const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known";
@@ -76,11 +77,12 @@ pub struct RowName {
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_columns: Option<Columns>,
-    /// The previous row, in a table without a primary key.
+    /// The values of the row before the change. They identify the row if its table has no primary
+    /// key.
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Columns>,
-    /// The location of the previous row on the new primary, if such a row may exist and its values
-    /// are unknown.
+    /// The `ctid` that the row had before the change, by which the replay finds it on the new
+    /// primary. Set if that row may exist but its values are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     ctid: Option<String>,
 }
@@ -136,8 +138,9 @@ fn row_table(key: &[u8]) -> Option<TableId> {
     })
 }
 
-/// If `commit` deletes staged blocks of a large transaction, after moving their rows to the tables
-/// or discarding them, returns that transaction's id.
+/// A large transaction's rows are first staged in blocks in a system table. The blocks are deleted
+/// once the rows have been moved to their tables or discarded. If `commit` deletes such blocks,
+/// returns the id of their large transaction.
 fn moved_by(commit: &DecidedTransaction) -> Option<TransactionId> {
     let deletes_block = |write: &&DecidedWrite| write.value.is_none() && is_block(&write.key);
     let id = commit.writes.iter().find(deletes_block)?.key.get(PREFIX_BYTES..)?.first_chunk()?;
@@ -193,7 +196,8 @@ impl Output<'_, '_> {
     }
 }
 
-/// Describes the lost commits of a cluster that accepts no more writes. Its methods block.
+/// Describes the commits that a failover lost. It runs on the former primary, which must accept no
+/// more writes. Its methods block.
 pub struct CommitDescriber {
     script: Script,
     commits: Commits,
@@ -205,13 +209,15 @@ struct Commits {
     history: History,
     old_rows: OldRows,
     spool: Spool,
-    /// The spooled rows of each large transaction that a lost commit published. A transaction
-    /// published before the fork is not lost, so its rows are ignored.
+    /// For each large transaction that a lost commit published, the locations of its rows in the
+    /// temporary spool file. The rows of a large transaction that was published before the lost
+    /// commits are ignored.
     moved: HashMap<TransactionId, Vec<Extent>>,
     /// Bulk-loaded rows that were committed before their table's definition, by table. Each entry
     /// is a commit timestamp and the rows' location in the spool file.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
-    /// Sequence counters that were committed before the commit that defines their sequence.
+    /// The counters of sequences whose defining commit has not been reached yet. A counter can be
+    /// committed before the CREATE SEQUENCE that it belongs to.
     early_counters: HashMap<Oid, Counter>,
     last_printer: Option<Arc<Printer>>,
 }
@@ -249,9 +255,9 @@ impl CommitDescriber {
         Ok(())
     }
 
-    /// Writes the commit's transaction to `sql`, under a comment with `title`, and emits one
-    /// description for each part of it. Returns whether it emitted any. Internal commits and
-    /// reservations of sequence values emit none.
+    /// Writes the SQL that replays `commit` to `sql`, under a comment with `title`, and passes its
+    /// JSON description to `emit`, in several parts if it is large. Returns whether anything was
+    /// emitted, which is not so for internal commits and reservations of sequence values.
     pub fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -306,9 +312,8 @@ impl Commits {
         }
         let mut last = None;
         if !changes.is_empty() {
-            // Choose the database in which to replay the DDL. A database that this commit creates
-            // or drops cannot be used, because it lacks a catalog either before or after the
-            // commit.
+            // Choose the database in which to replay the DDL. It must have a catalog both before
+            // and after the commit, which rules out a database that this commit creates or drops.
             let is_usable = |database: &Oid| {
                 *database != BOOTSTRAP_DATABASE
                     && before.contains_key(database)
@@ -351,7 +356,8 @@ impl Commits {
         self.describe_counters(commit, &changes, out)
     }
 
-    /// Describes the rows that were committed ahead of the definition of their table.
+    /// Describes the rows that were bulk-loaded into `table` before the commit that defines the
+    /// table.
     fn describe_ahead(
         &mut self,
         table: TableId,
@@ -374,9 +380,8 @@ impl Commits {
         Ok(())
     }
 
-    /// Describes the rows that were bulk-loaded into `table` before the fork, when the commit that
-    /// defines the table was lost. The new primary received these rows, but not the table's
-    /// definition.
+    /// Describes the rows that were bulk-loaded into `table` and reached the new primary, although
+    /// the later commit that defines the table was lost in the failover.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,
@@ -393,8 +398,8 @@ impl Commits {
         out.replay.flush_rows()
     }
 
-    /// Describes those staged rows of the large transaction `id` that no later commit has moved to
-    /// their tables.
+    /// Describes the rows of the large transaction `id` that are still staged in the system table,
+    /// because no later commit has moved them to their tables.
     fn describe_unmoved(
         &mut self,
         id: TransactionId,
@@ -462,9 +467,9 @@ impl Commits {
                 let (printer, write) = (self.printer(&catalog)?, (key, change, tau));
                 rows::describe((&printer, &relation), write, &mut self.old_rows, &mut out.replay)?
             }
-            // No table has this storage id, so the write needs no description. It belongs to
-            // garbage collection, to a bulk load that never committed, or to a table that this
-            // commit drops or truncates.
+            // No table is stored under this id, so the write needs no description. The write comes
+            // from garbage collection, from a bulk load that never committed, or from a table that
+            // this commit drops or truncates.
             None if self.history.is_exact() => None,
             None => match change {
                 RowChange::Write(row) => row.map(hex),
@@ -476,8 +481,9 @@ impl Commits {
         described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
     }
 
-    /// Emits `setval` for the commit's sequences. Unless restarted, a sequence only moves forward,
-    /// because the new primary may have issued later values.
+    /// Emits `setval` for the sequences that the commit changed. The emitted SQL never moves a
+    /// sequence backwards, unless the commit restarted it, because the new primary may have issued
+    /// later values.
     fn describe_counters(
         &mut self,
         commit: &DecidedTransaction,

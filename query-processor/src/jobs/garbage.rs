@@ -1,16 +1,17 @@
 //! Deletes the rows of dropped or rewritten tables, dropped indexes and rolled-back bulk loads.
 //!
-//! A large range is deleted with one range tombstone, and a small or temporary one row by row. Both
-//! wait until no snapshot in the cluster is older than the drop. After a crash, a scan of the
-//! stored tables and indexes and of this node's temporary table ranges finds the remaining garbage.
+//! A large key range is deleted with one range tombstone, and a small or temporary one row by row.
+//! Either deletion waits until no snapshot in the cluster is older than the drop. After a crash,
+//! the remaining garbage is found by scanning the stored tables and indexes and this node's
+//! temporary table ranges.
 //!
-//! The scan also finds rows that a live transaction on another node has committed ahead to a fresh
-//! table. That transaction's snapshot delays their deletion. If its node is unreachable until the
-//! snapshot expires, the transaction's commit fails, because it conflicts with the deletion on
-//! [`reclaim_key`].
+//! That scan also finds rows that a live transaction on another node has committed ahead to a table
+//! that it created. The transaction's snapshot delays their deletion. If its node is unreachable
+//! until the snapshot expires, the rows are deleted and the transaction's commit fails, because it
+//! conflicts with the deletion on [`reclaim_key`].
 //!
-//! A standby deletes only its own temporary rows, and leaves the rest to the primary. It runs the
-//! scan when it is promoted.
+//! A standby deletes only its own temporary rows, and leaves all other deletions to the primary. It
+//! runs the scan when it is promoted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,16 +36,18 @@ use crate::services::{Services, reclaim_key, temporary_tables};
 /// How often the garbage collector checks the cluster's oldest snapshot, and whether the cluster is
 /// a standby.
 const POLL: Duration = Duration::from_secs(1);
-/// The minimum delay before a deletion. It takes a heartbeat to learn the snapshots of other nodes.
+/// The minimum delay before the rows of a dropped table or index are deleted. It leaves time for a
+/// heartbeat, through which this node learns which snapshots other nodes still use.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The maximum delay before a deletion, in milliseconds. Historical reads do not require a longer
-/// delay, because they see old versions of the deleted rows.
+/// The maximum delay, in milliseconds, before the rows of a dropped table or index are deleted.
+/// Historical reads need no longer delay, because they still see the old versions of the deleted
+/// rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// The limits on the keys and bytes that the garbage collector deletes in one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 
-/// A prefix whose rows are garbage.
+/// A key prefix whose rows are no longer used and wait to be deleted.
 struct GarbageRange {
     prefix: Vec<u8>,
     since: Instant,
@@ -64,22 +67,23 @@ pub struct GarbageCollector {
 
 impl GarbageCollector {
     pub fn add(&self, prefixes: Vec<Vec<u8>>) {
-        // System tables are never garbage.
+        // Ignore the prefixes of system tables, whose rows must never be deleted as garbage.
         let is_user_table =
             |prefix: &Vec<u8>| table_of(prefix).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
         let waiting = |prefix| GarbageRange { prefix, since: Instant::now(), seen_at: None };
         self.waiting.lock().extend(prefixes.into_iter().filter(is_user_table).map(waiting));
     }
 
-    /// Schedules a dummy write for the end of the retention period, because storage collects old
-    /// versions only when it applies writes.
+    /// Schedules a dummy write for the end of the period for which old row versions are retained.
+    /// Storage garbage-collects old versions only when it applies writes, so an idle node would
+    /// keep them.
     pub(crate) fn collect_versions_later(&self) {
         *self.superseded.lock() = Some(Instant::now());
     }
 
-    /// Returns the garbage collector's main loop, which runs until the runtime shuts down. Must be
-    /// called before the first session begins, so that leftovers from before a restart can be told
-    /// from new work.
+    /// Returns the garbage collector's main loop, which runs until the runtime shuts down. Call
+    /// this before the first session begins, so that data left over from before a restart can be
+    /// distinguished from the data of new sessions.
     pub fn run(self: Arc<Self>, services: Arc<Services>) -> impl Future<Output = ()> {
         services.spawn(staged::run(
             Arc::clone(&services),
@@ -154,13 +158,14 @@ impl GarbageCollector {
         }
     }
 
-    /// Checks again that no descriptor refers to the key range. Table ids are never reused, but an
-    /// index build whose entries were queued as garbage may have committed on a retry.
+    /// Checks again that no descriptor refers to the key range. Table ids are never reused. But the
+    /// entries of a failed index build may have been queued as garbage, and a retry of that build
+    /// may have committed since.
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
         // The new rows of a running table rewrite are not garbage, although no descriptor refers to
-        // them yet. Read the jobs before the catalog, so that the table of a job that ends in
-        // between is found in the catalog.
+        // them yet. Read the jobs before the catalog: if a rewrite finishes between the two reads,
+        // its new table is then found in the catalog.
         let has_no_job = crate::jobs::is_rewrite_target(services, table) == Ok(false);
         let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
             return false;
@@ -215,7 +220,8 @@ impl GarbageCollector {
     }
 }
 
-/// Whether `prefix` is that of the whole relation, or of one of its indexes.
+/// Whether the key prefix `prefix` is still in use by `relation`: it covers the whole relation, its
+/// rows, or one of its current indexes.
 fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
     let Some(number) = prefix.get(4..PREFIX_BYTES) else { return true };
     let number = u16::from_be_bytes(number.try_into().expect("two bytes"));
@@ -227,7 +233,8 @@ fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
 async fn remove_abandoned(services: &Services) {
     let Ok(ranges) = temporary_tables::abandoned(services) else { return };
     for range in ranges {
-        // After a failure, the next start retries the remaining ranges.
+        // Stop at the first failure. The remaining key ranges are removed when the node next
+        // starts.
         if !remove(services, &range.prefix, services.storage.watermark()).await
             || temporary_tables::give_back(services, &range).await.is_err()
         {
@@ -236,7 +243,8 @@ async fn remove_abandoned(services: &Services) {
     }
 }
 
-/// Deletes a range that was garbage at `tau`. Returns `false` if the caller should retry later.
+/// Deletes the rows under `prefix`, which were unused at the timestamp `tau`. Returns `false` if
+/// the caller should retry later.
 async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
     let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
     // Each scan resumes after the previous batch, to skip its tombstones.
@@ -248,9 +256,9 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
         if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
-            // Delete the whole range with one tombstone, but only once. Rows that appear after the
-            // tombstone come from a large transaction that is still moving its staged writes, so
-            // retry later.
+            // The range is large, so delete all of it with one range tombstone. If it is still
+            // large after that, the new rows come from a large transaction that is still moving its
+            // staged writes to the table, so retry later.
             if std::mem::replace(&mut has_tombstone, true) {
                 return false;
             }
@@ -274,8 +282,9 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
     }
 }
 
-/// Returns the next batch of deletes and whether it is full. Storage copies each deleted row to its
-/// history, so a batch is also limited in bytes.
+/// Returns the next batch of deletes, and whether the batch is full. Storage keeps a copy of each
+/// deleted row as an old version, so a batch is limited by the bytes of its rows as well as by
+/// their number.
 fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool), ReadError> {
     let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
     while bytes < BATCH_BYTES.get() {

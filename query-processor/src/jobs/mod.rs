@@ -3,19 +3,20 @@
 //!
 //! An online index build has three steps:
 //!
-//! 1. The session commits the index as *building*, with a job record. Older writers of the table
-//!    fail with OC001, and all later ones maintain the index.
-//! 2. A worker backfills it in small transactions. Each validates that its rows are unchanged since
-//!    its snapshot, so an entry is never older than its row. For a contended row it joins the
-//!    hot-key queue like any writer.
+//! 1. The session commits the index as *building*, with a job record. Transactions that began
+//!    earlier and write the table fail with the schema conflict error OC001. All later ones
+//!    maintain the index.
+//! 2. A worker backfills the index in small transactions. Each validates that its rows are
+//!    unchanged since its snapshot, so an entry is never older than its row. For a row that is
+//!    written often, the worker queues with the row's other writers.
 //! 3. The index becomes *valid*, and queries use it. This aborts no writer.
 //!
 //! A constraint is committed as NOT VALID, which enforces it for all writers, and then validated in
 //! one later snapshot. A change of column types or of the primary key copies the table: see
 //! `rewrite`.
 //!
-//! The job record holds the worker and its progress. Every node takes over jobs that have stalled.
-//! If the first worker is still alive, both write the same entries.
+//! The job record holds the worker and its progress. Any node takes over a job that has stalled. If
+//! the first worker is still alive, both write the same entries.
 //!
 //! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or
 //! on another node after ten seconds, a worker resumes at the next row. The session that waited for
@@ -51,7 +52,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that makes no progress for this long is taken over.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts the workers, which run until `services` is dropped.
+/// Starts this node's background jobs: catalog migration, vector index maintenance, and the worker
+/// for schema changes. They run until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     catalog_migration::start(services);
     vector_lists::start(services);
@@ -75,7 +77,8 @@ pub fn start(services: &Arc<Services>) {
 
 struct Worker {
     name: WorkerName,
-    /// The jobs of other workers, each with the time at which its last progress was seen.
+    /// The schema change jobs that other workers are running, each with the time at which this
+    /// worker last saw it make progress.
     watched: HashMap<Oid, (Job, Instant)>,
 }
 

@@ -1,7 +1,7 @@
-//! The parts of a restore that need the catalog: which tables to load, and the steps of the first
-//! start.
+//! The parts of a restore from backup that need the catalog: choosing the tables to load, and the
+//! changes that the restored node makes at its first start.
 //!
-//! The steps run before any session exists, and are safe to repeat.
+//! Those changes are made before any session exists, and are safe to repeat.
 
 use std::sync::Arc;
 
@@ -22,14 +22,15 @@ use crate::services::{Services, scram};
 /// The number of sequences that a restore advances in one transaction.
 const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
-/// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were
-/// dropped, rewritten, or loaded by an uncommitted transaction.
+/// The tables of a backup that are still in use, by the rules of the [garbage
+/// collector](super::garbage). The backup's other tables were dropped, were replaced by a rewrite,
+/// or were loaded by a transaction that did not commit.
 pub struct LiveTables(Vec<Catalog>);
 
 impl LiveTables {
     /// Reads the catalogs of a backup through `scan`, which returns the rows under a key prefix.
-    /// Returns `None` if anything is unreadable, or if a schema change job was running when the
-    /// backup was taken.
+    /// Returns `None`, meaning that the tables in use are unknown, if anything is unreadable or a
+    /// schema change job was running when the backup was taken.
     pub fn read(scan: impl Fn(Vec<u8>) -> Option<Vec<StoredRow>>) -> Option<LiveTables> {
         let has_ended = |row: &StoredRow| {
             Job::decode(&row.value).is_some_and(|job| job.state != State::Running)

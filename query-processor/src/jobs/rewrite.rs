@@ -2,15 +2,15 @@
 //!
 //! 1. Copy and convert the rows of a snapshot, and track the keys that change meanwhile.
 //! 2. Copy the changed keys again, until few are left.
-//! 3. Take a table lock lease, so that writers wait, and copy the last ones.
+//! 3. Take a leased table lock, so that writers wait, and copy the remaining changed keys.
 //! 4. Commit the new definition. This fails if a row was written after step 3, so no row is lost if
 //!    the lease expires.
 //!
 //! The new rows are invisible until step 4 and need no conflict checks.
 //!
-//! Example with a crash: the node is killed during the copy. The job restarts under a new storage
-//! id, and the first copy is garbage collected. After step 4 it finds the new definition and only
-//! records its success.
+//! If the node is killed during the copy, the job restarts and stores its rows under a new table
+//! id, and the first copy is garbage collected. If the node is killed after step 4, the restarted
+//! job finds the new definition and only records its success.
 
 mod copy;
 mod step;
@@ -51,12 +51,13 @@ const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
 /// The maximum number of passes in which a table rewrite copies concurrently changed rows. After
 /// that it blocks writers, however many rows are left.
 const CATCH_UP_ROUNDS: usize = 12;
-/// How long a table rewrite blocks writers through `writers_wait_until` in the table's descriptor.
-/// This is needed besides the DDL lease, because nodes of the first release honour only that field.
+/// How long a table rewrite blocks writers, by setting `writers_wait_until` in the table's
+/// descriptor. The rewrite also holds a leased table lock, but during an upgrade, nodes of the
+/// first release honour only that field.
 const WAIT_MICROSECONDS: i64 = 600_000;
-/// The number of attempts to switch to the new table that block writers for `WAIT_MICROSECONDS`.
-/// Each further attempt doubles the time, so that the rewrite also completes on an overloaded
-/// machine.
+/// To switch to the new table, a rewrite blocks writers for `WAIT_MICROSECONDS`. After this many
+/// failed attempts, each further attempt doubles that time, so that the rewrite also completes on
+/// an overloaded machine.
 const SHORT_ATTEMPTS: u32 = 6;
 /// The number of attempts to switch to the new table before the job fails.
 const SWITCH_ATTEMPTS: u32 = 9;
@@ -107,7 +108,7 @@ struct Rewrite<'a> {
     system: &'a SystemSession,
     job: &'a mut Job,
     definitions: Arc<Definitions>,
-    /// The catalog when the copy began.
+    /// The catalog as it was when the rewrite began to copy rows.
     first_catalog: Arc<Catalog>,
     watch: Arc<dyn ChangeWatch>,
     /// The new table reflects the old table as of this timestamp.
@@ -116,7 +117,8 @@ struct Rewrite<'a> {
 }
 
 impl<'a> Rewrite<'a> {
-    /// Allocates a storage id for the new rows, records it in the job, and starts tracking changes.
+    /// Starts a rewrite: allocates the table id under which the new rows are stored, records it in
+    /// the job, and starts tracking changes to the old rows.
     async fn begin(
         system: &'a SystemSession,
         job: &'a mut Job,
@@ -143,9 +145,9 @@ impl<'a> Rewrite<'a> {
                 "this node cannot track row changes for a table rewrite",
             )
         })?;
-        // `watch` does not report commits that storage has already applied, so the snapshot to copy
-        // must include them. Their timestamps may be ahead of this node's clock, so the watermark
-        // is passed as the snapshot's lower bound.
+        // `watch` reports only row changes that storage applies from now on, so the snapshot to be
+        // copied must include all commits that storage has already applied. Their timestamps may be
+        // ahead of this node's clock, so ask for a snapshot no older than the watermark.
         let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
@@ -176,8 +178,8 @@ impl<'a> Rewrite<'a> {
         Err(Stop::Ended(State::failed(&errors::conflict())))
     }
 
-    /// Takes a DDL lease on the table, which makes writers wait while the last changed rows are
-    /// copied and the new definition is committed.
+    /// Takes the leased table lock that DDL uses. It makes writers wait while the last changed rows
+    /// are copied and the new definition is committed.
     async fn lease_table(&self) -> Result<Lease, Stop> {
         let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
@@ -400,7 +402,8 @@ impl<'a> Rewrite<'a> {
         if needed.iter().any(has_changed) {
             return Err(schema_conflict(&self.definitions.old));
         }
-        // Fails if a function or a type in the new table's expressions was dropped.
+        // Bind the new table's expressions against the current catalog. This fails if a function or
+        // a type that they use has been dropped.
         let new =
             DescriptorChange::Put(Descriptor::Relation(Box::new((*self.definitions.new).clone())));
         let after = Arc::new(now.with_changes(&[new]));
@@ -431,7 +434,8 @@ impl<'a> Rewrite<'a> {
     }
 }
 
-/// Stops the job if the table was dropped, altered or already switched since the job was created.
+/// Stops the rewrite job if, since the job was created, the table was dropped or altered, or has
+/// already been replaced by its rewritten copy.
 fn check_unchanged(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<(), Stop> {
     let Some(now) = catalog.relation(old.oid) else { return Err(Stop::Ended(State::Cancelled)) };
     if now.table_id == new.table_id {

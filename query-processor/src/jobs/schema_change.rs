@@ -19,7 +19,8 @@ use crate::services::Services;
 /// The delay before a rejected commit is retried.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
-/// The result of work on a job's index or constraint.
+/// The result of working on the index or constraint of a schema change job: either the work is
+/// done, or it is no longer needed.
 pub enum WorkResult<T> {
     /// The index or constraint was dropped, or is already valid.
     Obsolete,
@@ -105,8 +106,9 @@ async fn validate(system: &SystemSession, job: &Job) -> SqlResult<WorkResult<()>
     Ok(WorkResult::Done(()))
 }
 
-/// The relation's descriptor after the job's change is made valid or rolled back, and the key
-/// prefix that becomes garbage. `None` if the descriptor needs no change.
+/// The relation's descriptor at the end of the job: with the job's change made valid if it
+/// succeeded, and removed otherwise. Also returns the key prefix of any data that is then no longer
+/// needed. `None` if the descriptor needs no change.
 fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
     let succeeded = job.state == State::Succeeded;
     match &job.task {
@@ -164,7 +166,9 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
         let mut garbage = Vec::new();
         if let Some((relation, dropped)) = final_descriptor(&environment.catalog, &job) {
             if job.state != State::Succeeded {
-                // Aborts writers that still maintain the removed index or constraint.
+                // The job did not succeed, so its index or constraint is removed. Declare a change
+                // to the table's definition, which aborts concurrent writers that still maintain
+                // that index or constraint.
                 environment.transaction.schema_use(SchemaUse::Definition(TableId(relation.oid)));
             }
             garbage.extend(dropped);
@@ -200,7 +204,8 @@ fn object_exists(catalog: &Catalog, job: &Job) -> bool {
     })
 }
 
-/// Cancels a running job on behalf of the session that waited for it.
+/// Cancels a running schema change job, because the session that started it has stopped waiting for
+/// it.
 pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<()> {
     match job_record::read(services, object)? {
         Some(job) if job.state == State::Running => {

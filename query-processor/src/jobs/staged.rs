@@ -51,8 +51,8 @@ pub async fn run(
     }
 }
 
-/// Finishes the large transactions whose lease has expired or that are in `orphans`. Returns true
-/// if no large transaction is open at all.
+/// Aborts or completes each staged large transaction that has been abandoned: its lease has
+/// expired, or it is in `orphans`. Returns true if no large transaction is open at all.
 async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
     let read = |tau| State::read_all(&*services.storage, tau).map_err(errors::from_read);
     let open = read(services.storage.watermark())?.len();
@@ -63,7 +63,8 @@ async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> Sq
     if services.node.is_standby() {
         return Ok(false);
     }
-    // Uses a fresh snapshot, because a lagging replica would miss lease renewals.
+    // Read the leases of the staged large transactions at a fresh snapshot, because a lagging
+    // replica would miss recent lease renewals.
     let now = services.now();
     let leases = now..lease_end(services).saturating_add(IMPLAUSIBLE_MICROSECONDS);
     for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {

@@ -21,8 +21,8 @@ pub struct SystemSession {
     cell: Arc<SessionCell>,
     handle: SessionHandle,
     retained: limits::Retained,
-    /// Whether transactions fail on a standby. Set for a schema change job, which must stop after a
-    /// switchover so that the new primary can resume it.
+    /// Whether this session's transactions fail if the cluster is a standby. Set for a schema
+    /// change job, which must stop after a switchover so that the new primary can resume it.
     needs_primary: bool,
 }
 

@@ -35,11 +35,13 @@ const STEP_ENTRIES: usize = 1_000;
 /// The centroids of a vector index are trained again once it has this many times as many entries as
 /// at the last training.
 const GROWTH: u64 = 3;
-/// The number of conflicts with writers after which the job leaves a vector index until its next
-/// round. The entries of the conflicting rows stay in the pending list, unassigned to a centroid.
+/// After this many conflicts with writers, the job stops working on a vector index until its next
+/// round. The index entries of the conflicting rows stay in the list of entries that are not yet
+/// assigned to a centroid.
 const CONTENDED_MAX: usize = 32;
 
-/// Starts the job, which runs until `services` is dropped.
+/// Starts the background task that maintains vector indexes as their tables grow. It runs until
+/// `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn(async move {
@@ -76,12 +78,13 @@ fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
         .collect()
 }
 
-/// The progress of one pass over an index.
+/// The progress of one maintenance pass over a vector index.
 #[derive(Clone, Default)]
 struct Progress {
     /// Whether this pass has already checked if the index has grown enough to train new centroids.
     has_checked_growth: bool,
-    /// The key range whose entries remain to be moved.
+    /// The key range of the index entries that this pass has yet to move to the lists of their
+    /// nearest centroids.
     source: Option<(Bytes, Bytes)>,
     contended: HashSet<Bytes>,
 }
@@ -104,10 +107,12 @@ async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult
             )) if key.starts_with(&prefix_of_rows(&environment, table)) => {
                 progress.contended.insert(key);
             }
-            // Another node is maintaining the index, or the cluster cannot commit now.
+            // Stop this pass: the commit failed because another node is maintaining the index, or
+            // because the cluster cannot commit now.
             Err(_) => break,
         }
-        // Limits the job to half of a core, except during training.
+        // Sleep for as long as the step took, so that the job uses at most half of a core. The
+        // sleep is capped, so long steps such as training centroids can use more.
         tokio::time::sleep(began.elapsed().min(Duration::from_millis(200))).await;
     }
     Ok(())
@@ -119,7 +124,7 @@ fn prefix_of_rows(environment: &StatementEnvironment, table: Oid) -> [u8; PREFIX
     prefix(table.table_id, protocol::key::PRIMARY_INDEX)
 }
 
-/// One transaction of the job that assigns the entries of a vector index to lists.
+/// One transaction of the job that assigns each entry of a vector index to its nearest centroid.
 struct Step<'a> {
     environment: &'a Arc<StatementEnvironment>,
     relation: &'a Arc<Relation>,
@@ -197,9 +202,10 @@ impl<'a> Step<'a> {
         Ok(State { current, has_previous: before.is_some(), trained_rows, entries: 0 })
     }
 
-    /// Moves the next batch of vector index entries to the lists of the current centroids. Entries
-    /// come from the lists of the previous centroids while those exist, and then from the *pending*
-    /// list, to which writers add.
+    /// Moves the next batch of vector index entries, each to the list of its nearest current
+    /// centroid. After the centroids were retrained, the entries come from the lists of the
+    /// previous centroids. Once those are empty, they come from the *pending* list, to which
+    /// writers add new entries.
     fn move_entries(&self, mut state: State, progress: &mut Progress) -> SqlResult<Option<State>> {
         let previous = generations::generation_prefix(&self.index, state.current.wrapping_sub(1));
         let whole = entry_range(if state.has_previous { &previous } else { &self.index });
@@ -226,9 +232,10 @@ impl<'a> Step<'a> {
             suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
         let rows = self.environment.multi_get(&keys)?;
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
-            // Only a move from the pending list requires the row to be unchanged. A concurrent
-            // writer of the row puts its new entry in the pending list, and the move would delete
-            // that entry.
+            // If the entry is moved out of the *pending* list, to which writers add entries,
+            // require at commit that its row is unchanged. A concurrent writer of the row puts its
+            // new entry in that list, and this move would delete it. Moves from other lists need no
+            // such check.
             if !state.has_previous {
                 if progress.contended.contains(&key) {
                     continue;

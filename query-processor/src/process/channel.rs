@@ -28,12 +28,13 @@ pub const OUTPUT: u8 = 0;
 pub const STATE: u8 = 1;
 pub const CLOSED: u8 = 2;
 
-/// A session blocks while more output than this is buffered for the node.
+/// A session stops writing output while more than this many bytes are waiting to be sent to the
+/// node.
 const WAITING_BYTES: usize = 256 << 10;
 const HEADER_BYTES: usize = 4 + PROGRESS_BYTES;
 const READ_BYTES: usize = 16 << 10;
 
-/// The child's end of a session's channel.
+/// The query processor's end of the socket that carries one session's bytes to and from the node.
 pub struct Channel {
     stream: UnixStream,
     rpc: Arc<RpcClient>,
@@ -79,8 +80,8 @@ impl Channel {
         Poll::Ready(Ok(()))
     }
 
-    /// Queues `bytes` for the node. They go in a STATE frame, together with the change of the
-    /// session state, if one is pending, and otherwise in an OUTPUT frame.
+    /// Queues `bytes` for the node. If a change of the session state is pending, they are sent with
+    /// it in a STATE frame. Otherwise they are sent in an OUTPUT frame.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let update =
             self.slot.take().map(|update| StateUpdate { commits: self.rpc.commits(), ..update });
@@ -152,7 +153,8 @@ impl AsyncWrite for Channel {
             ready!(this.poll_drain(context))?;
         }
         this.append(bytes)?;
-        // Bytes that the socket does not accept now are sent by the flush.
+        // Try to send at once. Bytes that the socket does not accept now stay buffered until the
+        // next flush.
         if let Poll::Ready(Err(error)) = this.poll_drain(context) {
             return Poll::Ready(Err(error));
         }
@@ -175,10 +177,11 @@ impl AsyncWrite for Channel {
     }
 }
 
-/// A frame from the child, or a piece of an OUTPUT frame.
+/// A frame that the node has received from a query processor process. A frame of output for the
+/// client may be returned in several pieces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Messages for the client. A piece may end in the middle of a message.
+    /// Bytes of protocol messages for the client. They may end in the middle of a message.
     Output(BytesMut),
     StateUpdate(Box<StateUpdate>, BytesMut),
     Closed,
@@ -194,8 +197,8 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Whether only part of the current OUTPUT frame has been returned. The client may then have
-    /// received an incomplete protocol message.
+    /// Whether only part of the current OUTPUT frame, which carries messages for the client, has
+    /// been returned. The client may then have received an incomplete protocol message.
     pub fn is_halfway(&self) -> bool {
         self.left > 0
     }
@@ -237,7 +240,8 @@ impl Frames {
     }
 }
 
-/// Appends a frame for the child: the node's progress, then bytes from the client.
+/// Appends a frame for the query processor process: `progress`, which has the node's watermark and
+/// clock, followed by `bytes` from the client.
 pub fn put_input(outgoing: &mut BytesMut, progress: NodeProgress, bytes: &[u8]) {
     outgoing.reserve(HEADER_BYTES + bytes.len());
     outgoing.put_u32_le((PROGRESS_BYTES + bytes.len()) as u32);
@@ -250,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_channel_decodes_output_in_pieces_but_state_updates_only_whole() {
+    fn query_processor_output_is_decoded_incrementally_but_state_updates_only_when_complete() {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
         let update = StateUpdate { taken: 7, ..StateUpdate::default() };

@@ -41,15 +41,15 @@ struct Process {
     next_thread: AtomicUsize,
 }
 
-/// Ties the process's life to the node, forbids new privileges and core files, and raises the file
-/// limit.
+/// Makes this process exit when the node does, forbids it to gain privileges or write core files,
+/// and raises its open-file limit.
 fn drop_privileges() -> io::Result<()> {
     use rustix::process::{Resource, Rlimit, setrlimit};
-    // The signal is sent when the parent *thread* ends. The node keeps that thread for the life of
-    // this process.
+    // Have the kernel kill this process when its parent ends. Linux sends that signal when the
+    // parent *thread* ends, so the node keeps that thread running for the life of this process.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::thread::set_no_new_privs(true)?;
-    // Memory holds rows and password verifiers, which must not be written to a core file.
+    // Disable core dumps, because this process's memory holds rows and password verifiers.
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     raise_file_limit()
 }
@@ -183,7 +183,8 @@ impl Process {
                 let shown: Activities = self.services.activity.shown();
                 let answer = encode(&[], &shown);
                 let mut stream = std::os::unix::net::UnixStream::from(socket);
-                // The node may have timed out and closed the stream.
+                // Ignore a write error: the node may have stopped waiting for the answer and closed
+                // the stream.
                 let _ = answer.and_then(|answer| io::Write::write_all(&mut stream, &answer));
             }
         }
@@ -197,8 +198,8 @@ impl Process {
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let session_start =
             if opening.is_new { SessionStart::NewSession } else { SessionStart::Resumed };
-        // This flag is never set: the node drains a query processor process by moving its sessions
-        // to another one.
+        // The `draining` flag is never set in a child process, because the node drains such a
+        // process by moving its sessions to another one.
         let draining = Arc::default();
         let services = Arc::clone(&self.services);
         let reporter = Some(StateReporter::new(slot));

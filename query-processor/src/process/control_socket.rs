@@ -14,8 +14,8 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The size limit of a control message. In practice the longest message is the one with the
-/// configuration's settings.
+/// The size limit of a message on the control socket between the node and a query processor. In
+/// practice the longest message is the one that carries the configured settings.
 const MESSAGE_BYTES: usize = 64 << 10;
 
 pub struct ControlSocket {

@@ -40,15 +40,15 @@ const ACTIVITY_LIMIT: Duration = Duration::from_secs(2);
 /// limit, and every `SHORT_MEMORY_TICK` above that.
 const MEMORY_TICK: Duration = Duration::from_millis(250);
 const SHORT_MEMORY_TICK: Duration = Duration::from_millis(50);
-/// A process that exceeds its memory limit by `limit / GRACE_PART` is killed. Below that, a process
-/// over its limit is only replaced.
+/// A query processor process is killed if it exceeds its memory limit by more than `limit /
+/// GRACE_PART`. If it exceeds the limit by less, it is replaced gracefully.
 const GRACE_PART: u64 = 4;
 
 /// The command line and the memory limit of a query processor process.
 #[derive(Clone, Debug)]
 pub struct Launch {
     pub program: PathBuf,
-    /// The hidden subcommand and its options.
+    /// The arguments for `program`: the hidden subcommand `query-processor` and its options.
     pub arguments: Vec<String>,
     /// The limit on the process's resident memory, in bytes.
     pub memory: Option<u64>,
@@ -111,7 +111,8 @@ pub struct Attempt {
     pub id: TransactionId,
     /// The commit's sequence number within its query processor process.
     pub number: u64,
-    /// This commit, or an earlier one since the session was idle, may have taken effect.
+    /// Whether this commit, or an earlier one since the session was last idle, may have taken
+    /// effect. If so, a crash of the process is reported to the client as an unknown outcome.
     pub is_open: bool,
 }
 
@@ -121,10 +122,11 @@ pub struct Child {
     pub processes: Arc<ProcessSet>,
     pub control: ControlSocket,
     pub sessions: DashMap<i32, SessionHandle>,
-    /// The last commit of each session, by process id. An entry is removed when the session is
-    /// idle.
+    /// The last commit that each session has submitted, by the session's process id. An entry is
+    /// removed when the session becomes idle.
     pub attempts: DashMap<i32, Attempt>,
-    /// Pins of historical snapshots, by numbers that the child chooses.
+    /// The snapshots that the node has pinned for this process's historical reads, keyed by a
+    /// number that the process chose for each pin.
     pub pins: DashMap<u64, protocol::storage::SnapshotPin>,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
@@ -138,7 +140,7 @@ pub struct Child {
     heap_bytes: AtomicUsize,
     pid: u32,
     version: String,
-    /// The node has stopped the process on purpose, so its exit is not a failure.
+    /// Whether the node has stopped the process on purpose, so that its exit is not a failure.
     is_retired: AtomicBool,
     /// True until the process is reaped. While it is true, the pid cannot have been reused.
     is_running: Mutex<bool>,
@@ -182,7 +184,8 @@ impl Child {
     }
 }
 
-/// The handle that the gateway and the supervisor hold. Dropping it kills the process.
+/// A query processor in a child process, as the gateway and the supervisor use it. Dropping this
+/// handle kills the process.
 pub struct IsolatedProcessor {
     child: Arc<Child>,
 }
@@ -202,7 +205,8 @@ impl QueryProcessor for IsolatedProcessor {
         session_start: SessionStart,
     ) -> BoxFuture<Served> {
         let child = Arc::clone(&self.child);
-        // Registered before the future runs, so that a drain cannot miss the session.
+        // Register the session now rather than inside the future, so that a concurrent drain of
+        // this process cannot miss it.
         child.sessions.insert(handle.process_id, handle.clone());
         Box::pin(relay::serve(child, connection, state, handle, session_start))
     }
@@ -272,8 +276,8 @@ impl Host {
         self.start_as(launch).await
     }
 
-    /// Tries to start a query processor from another binary. On success, later processes use that
-    /// binary. Returns its version.
+    /// Starts one query processor from the binary `program` as a trial. If that succeeds, all later
+    /// processes use that binary, and its version is returned.
     pub async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
         let launch = Launch { program, ..self.launch.lock().clone() };
         let tried = self.start_as(launch.clone()).await?;
@@ -328,7 +332,8 @@ impl Launcher {
                 let child = match self.handshake(control, process.id(), &rpc_guard) {
                     Ok(child) => child,
                     Err(reason) => {
-                        // The process has exited or cannot be used.
+                        // The handshake failed, so the process has exited or is unusable. Kill and
+                        // reap it.
                         let _ = process.kill();
                         let _ = process.wait();
                         let _ = ready_sender.send(Err(format!("{program}: {reason}")));
@@ -357,13 +362,15 @@ impl Launcher {
                     *running = false;
                 }
                 child.ended.send_replace(true);
-                // Wait until all of the process's RPC requests have been served. Only then are its
-                // sessions told of the exit.
+                // Wait until all RPC requests that the dead process had sent have been served. Only
+                // then may its sessions report the crash, because one of those requests may be a
+                // commit.
                 self.runtime.block_on(rpc_servers.closed());
                 child.requests_done.send_replace(true);
             }
         }
-        // Best effort: the next start of the node removes what is left.
+        // Ignore a failure to remove the spill directory: the node removes what is left when it
+        // next starts.
         let _ = std::fs::remove_dir_all(spill);
     }
 

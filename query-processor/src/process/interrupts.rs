@@ -22,8 +22,9 @@ use crate::services::interruptible::{POLL_INTERVAL, check_thread};
 
 const IDLE_SOCKETS_MAX: usize = 32;
 
-/// The query processor's pool of RPC sockets for requests that can be interrupted. The sockets have
-/// a read timeout, and each response must fit into one read.
+/// A query processor's pool of sockets to the node, for RPC requests that can be cancelled. The
+/// sockets have a read timeout, so that the caller can check for interrupts while it waits. Each
+/// response must fit into one read.
 #[derive(Default)]
 pub struct InterruptibleRequests {
     idle: Mutex<Vec<RpcSocket>>,
@@ -83,9 +84,9 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     }
 }
 
-/// Creates a `limits` account for the node thread that serves the RPCs on `socket`. While the
-/// account is active, [`check_thread`] calls [`check_requester`] to detect that the query processor
-/// has cancelled its request.
+/// Creates the resource account (`limits::Account`) of the node thread that serves the RPCs on
+/// `socket`. While the thread runs under this account, [`check_thread`] calls [`check_requester`]
+/// to detect that the query processor has cancelled its request.
 pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
     Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
 }
@@ -97,6 +98,7 @@ impl Supervisor for Requester {
         Ok(check_requester(&self.0)?)
     }
 
-    /// Nothing to do: each socket has its own thread.
+    /// Does nothing: each RPC socket is served by its own thread, so a blocked request delays no
+    /// other request.
     fn unblock_thread(&self) {}
 }

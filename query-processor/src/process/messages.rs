@@ -35,9 +35,9 @@ const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 
 /// the process's protocol identifier and the version of its binary.
 pub const HELLO: &str = "quorate query processor";
 
-/// The protocol identifier, which the node and a query processor process must share. It consists of
-/// [`NUMBER`] and a checksum over sample values of imported types, because those may gain fields
-/// without a change to this file.
+/// The identifier of the protocol between the node and a query processor process; both must have
+/// the same one. It consists of [`NUMBER`] and a checksum over sample values of the message types
+/// that other modules define, because those types may gain fields without a change to this file.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);
@@ -162,14 +162,16 @@ pub enum Call {
         config: Box<ProcessorConfig>,
         progress: NodeProgress,
     },
-    /// The node's memory limits, and what its other processes use. Follows `Begin` and each
-    /// [`Report::Memory`].
+    /// The node's memory limits, and the memory that the node and its other query processors use.
+    /// Sent after `Begin`, and in answer to each [`Report::Memory`].
     Memory { statement_bytes: usize, node_bytes: usize, other_bytes: usize },
-    /// Starts serving a session. Carries the session's channel.
+    /// Starts serving a session. The message carries the file descriptor of the socket for that
+    /// session's traffic.
     Session { process_id: i32, cancel_key: Vec<u8> },
     /// Cancels the session's statement, or asks the session to stop ([`session::StopReason`]).
     Signal { process_id: i32, cancel: bool, stop: u8 },
-    /// Asks for the activity of all sessions. Carries a stream for the response.
+    /// Asks for the activity of all sessions. The message carries the file descriptor of a socket
+    /// to which the response is written.
     Activity,
 }
 
@@ -178,15 +180,18 @@ pub enum Call {
 pub enum Report {
     /// The process has loaded the catalog and accepts sessions.
     Ready,
-    /// Carries a socket for [`Request`]s, which the node serves on a thread that may block.
+    /// The message carries the file descriptor of a socket on which the process will send
+    /// [`Request`]s. The node serves them on a thread that may block.
     BlockingSocket,
-    /// Carries a socket for [`AsyncRequest`]s.
+    /// The message carries the file descriptor of a socket on which the process will send
+    /// [`AsyncRequest`]s.
     AsyncSocket,
-    /// Sent periodically, for the node-wide memory budget.
+    /// The process's heap size. Sent periodically, so that the node can enforce its overall memory
+    /// limit.
     Memory { heap_bytes: usize },
 }
 
-/// The first message on a session's channel.
+/// The first message that the node sends on a session's socket to the query processor process.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Opening {
     pub state: Box<SessionState>,
@@ -260,8 +265,8 @@ pub enum Request {
     Locks,
     /// Lists the sessions that block this session's advisory lock request. Response: `Vec<i32>`.
     Blockers { process_id: i32 },
-    /// Reserves one to `wanted` sequence values. The node first takes back the unused values in
-    /// `left_over`. Response: `Result<ValueRange, WireError>`.
+    /// Reserves at least one and at most `wanted` values of a sequence. The node first takes back
+    /// the unused values in `left_over`. Response: `Result<ValueRange, WireError>`.
     NextValues {
         sequence: Oid,
         name: String,
@@ -294,7 +299,8 @@ pub enum Request {
     Channels { process_id: i32, database: Oid },
     /// Implements `pg_notification_queue_usage()`. Response: `f64`.
     NotificationUsage,
-    /// Allocates a storage id for a temporary table. Response: `Result<TableId, WireError>`.
+    /// Allocates the id under which a temporary table's rows are stored. Response: `Result<TableId,
+    /// WireError>`.
     TemporaryTable,
     /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
@@ -330,11 +336,13 @@ impl Request {
     }
 }
 
-/// An RPC that may take long and is served by a task, without a blocked thread.
+/// A request from a query processor to the node that may take long. The node serves it in an async
+/// task, so that it blocks no thread.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AsyncRequest {
-    /// Submits a commit. `number` counts the commits of the process. Response:
-    /// [`protocol::transaction::Outcome`]; a successful commit is visible by then.
+    /// Submits a commit. `number` is its sequence number among the commits of this process.
+    /// Response: [`protocol::transaction::Outcome`], sent only when a successful commit is visible
+    /// to readers.
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
     /// Looks up the outcome of a commit. Response: [`protocol::transaction::TransactionStatus`].
     Status { id: TransactionId },

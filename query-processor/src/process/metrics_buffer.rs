@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn take_empties_the_metrics_buffer() {
+    fn metrics_buffer_returns_recorded_metrics_only_once() {
         let buffer = MetricsBuffer::default();
         metrics::with_local_recorder(&buffer, || {
             metrics::counter!("a", "kind" => "x").increment(2);

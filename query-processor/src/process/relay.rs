@@ -39,7 +39,7 @@ const WAITING_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 64 << 10;
 /// How long a send to a full control socket is retried.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for the exit of a process after its channel has closed.
+/// How long to wait for a query processor process to exit after it has closed a session's socket.
 const DEATH_LIMIT: Duration = Duration::from_secs(5);
 const CONTROL_RETRY: Duration = Duration::from_millis(1);
 /// ReadyForQuery with the status `I`: no transaction is open.
@@ -49,12 +49,13 @@ const READY: &[u8] = b"Z\0\0\0\x05I";
 /// another query processor process.
 #[derive(Default)]
 struct Unanswered {
-    /// The offset at which `kept` begins, within all the client input that was sent to the current
-    /// query processor process.
+    /// The position of the first byte of `kept`, counted over all client input that has been sent
+    /// to the current query processor process.
     from: u64,
     sent: u64,
     kept: BytesMut,
-    /// The input exceeded [`KEPT_BYTES`], so `kept` is incomplete.
+    /// Whether the client's unanswered input has exceeded [`KEPT_BYTES`], so that `kept` holds only
+    /// part of it.
     is_truncated: bool,
 }
 
@@ -93,7 +94,7 @@ impl Unanswered {
 enum End {
     /// The client has disconnected, or the session was terminated.
     Closed,
-    /// The session continues in another process.
+    /// The session is to be resumed in another query processor process.
     Moves,
     /// The channel to the process has closed or failed.
     Lost,
@@ -117,12 +118,13 @@ struct Relay {
     snapshot_pin: Option<SnapshotPin>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
-    /// The last stop reason that was sent to the process.
+    /// The last request to stop this session that was forwarded to the query processor process.
     stop: StopReason,
     charset: Charset,
 }
 
-/// Removes the session from its process's maps when dropped.
+/// A guard that removes a session, identified by its process id, from the node's records of a query
+/// processor process when it is dropped.
 struct Registration(Arc<Child>, i32);
 
 impl Drop for Registration {
@@ -155,7 +157,7 @@ pub async fn serve(
     let (stream, outgoing) = match open(&child, &handle, &opening).await {
         Ok(opened) => opened,
         Err(error) => {
-            // The caller retries with another process.
+            // Hand the connection back, so that the caller can try another query processor process.
             tracing::debug!(%error, "query processor did not accept a session");
             return Served::Refused(connection, opening.state);
         }
@@ -274,8 +276,9 @@ impl Relay {
             tokio::select! {
                 biased;
                 () = &mut signalled => {}
-                // This branch is polled after `signalled` has registered its waker. So a cancel or
-                // stop request either wakes the task or is seen here.
+                // Check for a pending cancel or stop request. This branch is polled after the
+                // future `signalled` has registered its waker, so no request is missed: it either
+                // wakes the task or is seen here.
                 () = std::future::poll_fn(|_| is_signalled(&handle, stop)) => {
                     self.pass_signals().await?;
                 }
@@ -312,8 +315,9 @@ impl Relay {
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
         if self.snapshot_pin.is_none() && !self.unanswered.is_idle() {
-            // Pin the watermark before it is read again for the message to the query processor, so
-            // that no snapshot of the statement is older than the pin.
+            // Pin a snapshot at the current watermark first. The watermark that is sent to the
+            // query processor is read afterwards, so no snapshot of the statement is older than the
+            // pinned one.
             let storage = &self.child.services.storage;
             self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
@@ -327,8 +331,8 @@ impl Relay {
         }
     }
 
-    /// Applies the state of a session that has become idle, and queues the end of its response for
-    /// the client.
+    /// Handles the query processor's report that a session has become idle: updates the node's copy
+    /// of the session state, and queues `bytes`, the end of the response, for the client.
     fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
         self.unanswered.answered(update.taken)?;
         let commits = update.commits;
@@ -338,8 +342,9 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // Forget the session's recorded commit only if this update covers it. The session's next
-        // commit may already be under way, and must stay recorded.
+        // Forget the session's last submitted commit only if the query processor had finished that
+        // commit when it sent this update. The session's next commit may already be under way, and
+        // must stay recorded.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {
@@ -425,12 +430,12 @@ impl Relay {
     }
 }
 
-/// The error for a session that has lost its process. It tells whether the transaction may have
-/// committed.
+/// The error for a session whose query processor process has died or closed the session's socket.
+/// It tells the client whether the transaction may have committed.
 async fn lost_process_error(child: &Child, process_id: i32) -> SqlError {
     let mut ended = child.ended.subscribe();
-    // A closed channel may be noticed before the process's exit is, so wait for the exit. If the
-    // process lives on, only this session has panicked.
+    // The session's socket may close before the exit of its process is noticed, so wait a while for
+    // the exit. If the process keeps running, only this session has panicked.
     let exited = async { ended.wait_for(|ended| *ended).await.is_ok() };
     if !tokio::time::timeout(DEATH_LIMIT, exited).await.unwrap_or(false) {
         return panicked();

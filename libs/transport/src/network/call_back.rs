@@ -23,7 +23,8 @@ pub enum CallBackError {
 }
 
 impl Network {
-    /// Succeeds if a node without a cluster is at `address`.
+    /// Checks the address that a joining node advertises: succeeds if a node that has no cluster
+    /// yet answers at `address`.
     pub async fn call_back(&self, address: &str) -> Result<(), CallBackError> {
         let config = &self.inner.config;
         if self.inner.sockets.is_some() {

@@ -30,16 +30,16 @@ use crate::service::Caller;
 
 /// How long a replaced connection is kept for its requests and streams.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// How long a relayed journal connection stays open for its streams after it has been replaced. The
-/// time is short because journal streams never end by themselves, and commits are slower until the
-/// streams are reopened on the direct connection.
+/// How long a relayed connection for journal traffic stays open for its streams after a direct
+/// connection has replaced it. The time is short because journal streams never end by themselves,
+/// and commits are slower until the streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
-/// The number of unanswered pings, one per probe interval, after which another path to the peer is
-/// tried.
+/// How many pings in a row, sent one `probe_interval` apart, must go unanswered before another path
+/// to the peer is tried.
 const SILENT_PROBES: u32 = 3;
-/// A relayed connection is used for at least this many probe intervals before the direct path is
-/// tried again, because the direct path may be flapping.
+/// A relayed connection is used for at least this many times `probe_interval` before the direct
+/// path is tried again, because the direct path may be flapping.
 const RELAYED_PROBES_MIN: u32 = 10;
 
 /// How a connection reaches its node.
@@ -56,7 +56,8 @@ enum State {
     Down(String),
 }
 
-/// The callers' handle to the outgoing connection.
+/// The handle through which callers use the outgoing connection to one node for one class of
+/// traffic.
 pub(super) struct Peer {
     node: u64,
     class: Class,
@@ -258,7 +259,8 @@ impl Dialer {
         }
     }
 
-    /// Pings an idle link until it stops responding, and returns [`Link::activity`] as of then.
+    /// Pings the connection whenever it is idle. Returns once several pings in a row have gone
+    /// unanswered, with the value of the [`Link::activity`] counter at that time.
     async fn until_silent(&self, link: &Link) -> u64 {
         let (mut activity, mut silent) = (link.activity(), 0);
         while silent < SILENT_PROBES {
@@ -281,7 +283,8 @@ impl Dialer {
         }
     }
 
-    /// Waits `probes` probe intervals, then dials the node's address until that succeeds.
+    /// Waits `probes` times the configured `probe_interval`, then connects directly to the node's
+    /// address, retrying until that succeeds.
     async fn direct_after(&self, probes: u32) -> Dialed {
         self.pause(probes).await;
         let mut failures = 0_u32;
@@ -298,7 +301,8 @@ impl Dialer {
         }
     }
 
-    /// Waits `probes` probe intervals, then looks for a relay until one connects.
+    /// Waits `probes` times the configured `probe_interval`, then tries to connect through a
+    /// relaying node until that succeeds.
     async fn relayed_after(&self, probes: u32) -> Dialed {
         self.pause(probes).await;
         loop {
@@ -342,11 +346,12 @@ async fn changed(generation: &mut Option<watch::Receiver<u64>>) {
     }
 }
 
-/// Lets requests and streams finish, then closes.
+/// Closes a connection once its requests and streams have finished, or after `limit`.
 async fn drain(link: Arc<Link>, limit: Duration) {
     let idle = async {
         loop {
-            // Sleep before the first check too, so that queued notices are written.
+            // Sleep before the first check too, so that one-way messages that are still queued get
+            // written.
             sleep(DRAIN_STEP).await;
             if link.is_idle() || link.is_closed() {
                 return;

@@ -31,7 +31,8 @@ use crate::stream::Stream;
 
 /// The maximum number of bytes that a relay copies at once.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How long a search for a relay may take, in probe intervals.
+/// How long a search for a node that can relay a connection may take, as a multiple of the
+/// configured `probe_interval`.
 const SEARCH_PROBES: u32 = 4;
 
 /// Connects to `target` through the node with the fastest path to it; also returns that node.
@@ -95,7 +96,8 @@ fn decode(body: &[u8]) -> Option<u64> {
     body.first_chunk().copied().map(u64::from_le_bytes)
 }
 
-/// Copies both ways until either side ends. The stream's window bounds what is buffered.
+/// Copies bytes in both directions between `stream` and `io` until either side ends. The stream's
+/// flow control bounds the amount that is buffered.
 async fn splice(stream: Stream, io: Box<dyn Io>) {
     let Stream { mut sender, mut receiver } = stream;
     let (mut reader, mut writer) = tokio::io::split(io);

@@ -1,4 +1,5 @@
-//! Three nodes with TLS, and a proxy that cuts the link from the first to the second.
+//! Tests of relayed connections. They use three nodes with TLS, and a proxy that can cut the link
+//! from the first node to the second.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -54,7 +55,8 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let config = TransportConfig {
-            // The keep-alive period outlasts the test, so only probes can detect the broken link.
+            // Make the keep-alive period longer than the test, so that only the pings sent every
+            // `probe_interval` can detect the broken link.
             keep_alive: LIMIT * 2,
             probe_interval: Duration::from_millis(150),
             ..config(node, Security::Tls(authority.store(node).0))

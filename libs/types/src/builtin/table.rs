@@ -28,7 +28,8 @@ const fn row(
     }
 }
 
-/// Builds the entry of a type whose array literals separate elements with `;`.
+/// Builds the entry of the built-in type table for a type whose array literals separate elements
+/// with `;` instead of `,`.
 const fn semicolon(
     oid: u32,
     name: &'static str,

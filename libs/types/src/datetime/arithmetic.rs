@@ -196,7 +196,7 @@ pub fn timestamp_age(left: i64, right: i64) -> SqlResult<Interval> {
         days -= 1;
     }
     if days < 0 {
-        // A borrowed month has the length of the earlier timestamp's month.
+        // Borrow a month, and count it as the number of days in the earlier timestamp's month.
         days += days_in_month(early_year, early_month) as i32;
         months -= 1;
     }

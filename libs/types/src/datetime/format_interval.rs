@@ -103,7 +103,7 @@ fn write_verbose(interval: &Interval, out: &mut String) {
         (hours, "hour"),
         (minutes, "min"),
     ];
-    // The sign of the first non-zero part determines whether "ago" is appended.
+    // Whether "ago" is appended, which the sign of the first non-zero part determines.
     let mut ago: Option<bool> = None;
     let mut empty = true;
     for (value, unit) in parts {

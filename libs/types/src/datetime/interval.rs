@@ -42,7 +42,7 @@ pub fn interval_neg(interval: &Interval) -> SqlResult<Interval> {
     interval_sub(&Interval::default(), interval)
 }
 
-/// Rounds seconds to whole microseconds, to remove floating-point error.
+/// Rounds a number of seconds to the nearest microsecond, to remove floating-point error.
 fn to_microsecond(seconds: f64) -> f64 {
     (seconds * 1e6).round_ties_even() / 1e6
 }
@@ -89,7 +89,8 @@ pub fn interval_div(interval: &Interval, divisor: f64) -> SqlResult<Interval> {
     scale(interval, |value| value / divisor)
 }
 
-/// Gives two adjacent fields the same sign, by borrowing one unit from the larger field.
+/// Gives two adjacent fields of an interval, such as days and microseconds, the same sign by
+/// borrowing one unit from the larger field.
 fn align(high: &mut i32, low: &mut i64, unit: i64) -> SqlResult<()> {
     let step = if *high > 0 && *low < 0 {
         -1

@@ -115,7 +115,8 @@ pub fn parse_timestamptz(text: &str, modifier: i32, context: &InputContext<'_>) 
     let instant = match (decoded.special, decoded.date) {
         (Some(special), _) => Some(special_value(special, context.now)),
         (None, Some(date)) => {
-            // Only the instant has to be in range, not the local time.
+            // Apply the zone's offset before the range check: only the UTC instant has to be in
+            // range, not the local time.
             let time = decoded.time.unwrap_or(0);
             let zone = decoded.zone.unwrap_or_else(|| Zone::of(context.formats));
             let east =

@@ -11,7 +11,8 @@ use crate::formats::IntervalFormat;
 use crate::{Interval, SqlError, SqlResult, sqlstate};
 
 const MAX_LENGTH: usize = 1_000;
-/// The bit of each field in a type modifier, smallest field first.
+/// The bit that stands for each field in the type modifier of an `interval`, from the smallest
+/// field to the largest.
 const FIELD_BITS: [(i32, Unit); 6] = [
     (12, Unit::Second),
     (11, Unit::Minute),
@@ -29,7 +30,7 @@ struct Sum {
     months: i32,
     days: i32,
     microseconds: i64,
-    /// One bit for each unit that was given.
+    /// A bit set of the units, such as days or hours, that the input has specified so far.
     seen: u32,
 }
 
@@ -204,7 +205,7 @@ fn iso_number(text: &str) -> Result<(f64, &str), Failure> {
     if number.abs() > 1e15 { Err(Failure::Field) } else { Ok((number, rest)) }
 }
 
-/// One side of the `T` in an ISO 8601 duration.
+/// The syntax of the date part or of the time part of an ISO 8601 duration, which a `T` separates.
 struct IsoPart {
     designators: &'static [(char, Unit)],
     separator: char,

@@ -78,7 +78,7 @@ fn datetime_input_matches_postgresql() {
 }
 
 #[test]
-fn output_follows_date_style_and_interval_style() {
+fn datetime_output_follows_date_style_and_interval_style() {
     let style = |date_format, date_order| Formats {
         date_format,
         date_order,

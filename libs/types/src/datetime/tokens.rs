@@ -20,7 +20,8 @@ pub(super) enum Token<'a> {
     Number(&'a str),
     /// A time written as digits with colons, such as `12:30:00`.
     Clock(&'a str),
-    /// Parts joined by punctuation: a date, a zone name, or a packed time with an offset.
+    /// Parts joined by punctuation: a date such as `2024-01-08`, a zone name such as
+    /// `America/New_York`, or a time without colons and with an offset, such as `040506-08`.
     Compound(&'a str),
     Word(&'a str),
     /// A sign (1 or -1) and the number, time or word that follows it.
@@ -89,7 +90,8 @@ pub(super) fn tokens(
     Ok(list)
 }
 
-/// The leading digits as a number, 0 if there are none, and the rest.
+/// Splits `text` into the number formed by its leading digits (0 if there are none) and the
+/// remaining text.
 pub(super) fn leading<T: std::str::FromStr + Default>(text: &str) -> Result<(T, &str), Failure> {
     match text.split_at(text.bytes().take_while(u8::is_ascii_digit).count()) {
         ("", rest) => Ok((T::default(), rest)),

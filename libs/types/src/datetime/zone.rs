@@ -45,7 +45,8 @@ const MAX_POSIX_HOURS: i32 = 167;
 /// The transition dates, those of the US, for a POSIX zone that names daylight saving time without
 /// giving dates.
 const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
-/// How many transitions are searched for the last use of an abbreviation.
+/// How many of a zone's offset changes, before and after an instant, are searched for one that uses
+/// a given abbreviation such as `MSK`.
 const MAX_TRANSITIONS: usize = 4;
 
 fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlResult<Zone> {
@@ -111,8 +112,8 @@ impl Zone {
         })
     }
 
-    /// As [`Zone::parse`], but an IANA name wins over an abbreviation: as a setting, `CET` has
-    /// summer time.
+    /// Like [`Zone::parse`], but for the `TimeZone` setting, where an IANA name takes precedence
+    /// over an abbreviation. So `CET` is the zone with summer time, not a fixed offset.
     pub fn parse_setting(name: &str) -> SqlResult<Zone> {
         LAST_SETTING.with(|cache| {
             cached(cache, name, |name| Zone::named(name).or_else(|| Zone::abbreviated(name)))

@@ -276,7 +276,8 @@ impl Reader<'_> {
         }
         let mut value = String::new();
         let mut escaped = false;
-        // Trailing blanks do not belong to the element unless they are escaped.
+        // `kept` is the element's length without trailing blanks, which belong to the element only
+        // if they are escaped.
         let mut kept = 0;
         while let Some(&byte) = bytes.get(self.position) {
             limits::check();

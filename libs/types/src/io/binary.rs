@@ -319,7 +319,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads the binary form.
+/// Decodes a value of type `type_oid` from PostgreSQL's binary format.
 pub fn receive(type_oid: Oid, bytes: &[u8], modifier: i32) -> SqlResult<Datum> {
     receive_nested(type_oid, bytes, modifier, 0)
 }

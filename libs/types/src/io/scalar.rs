@@ -112,8 +112,8 @@ fn hexadecimal(text: &str) -> Option<f64> {
         None => (digits, 0),
     };
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    // 24 hexadecimal digits exceed a float's precision. Later digits matter only for rounding:
-    // whether any is non-zero.
+    // Keep only about 24 significant hexadecimal digits, which exceeds a float's precision. For
+    // rounding, it matters only whether any later digit is non-zero.
     let (mut mantissa, mut place, mut seen) = (0u128, 0i32, false);
     for digit in whole.chars().chain(fraction.chars()) {
         let value = u128::from(digit.to_digit(16)?);

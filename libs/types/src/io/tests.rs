@@ -131,7 +131,7 @@ fn char_and_varchar_length_modifiers_pad_and_truncate() {
 }
 
 #[test]
-fn output_follows_float_and_bytea_settings() {
+fn text_output_follows_extra_float_digits_and_bytea_output() {
     let formats =
         Formats { extra_float_digits: 0, bytea_format: ByteaFormat::Escape, ..Formats::default() };
     let mut out = String::new();
@@ -148,7 +148,7 @@ fn output_follows_float_and_bytea_settings() {
 }
 
 #[test]
-fn bpchar_padding_is_bounded() {
+fn padding_to_char_n_rejects_oversized_values_and_arrays() {
     let wide = apply_modifier(oid::BPCHAR, Datum::text("a"), i32::MAX, true);
     assert_eq!(wide.expect_err("too long").sqlstate(), "22023");
     let many = crate::Array::from_elements(oid::BPCHAR, vec![Datum::text("a"); 200]);

@@ -171,7 +171,8 @@ fn parse_char(text: &str) -> u8 {
     }
 }
 
-/// `xid8`: decimal, hexadecimal or octal as C reads it.
+/// Parses an unsigned integer, such as an `xid8`, as C does: in decimal, in hexadecimal after `0x`,
+/// or in octal after a leading zero.
 fn parse_unsigned(text: &str, name: &str) -> SqlResult<u64> {
     limits::check();
     if let Some(digits) = trim(text).strip_prefix('-') {
@@ -356,7 +357,8 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             }
         },
         Datum::Money(value) => money::write_money(*value, out),
-        // Only the catalog knows the label, so this fallback prints the sort position.
+        // An enum value holds only its sort position, and its label is in the catalog, which is not
+        // available here. As a fallback, print the position.
         Datum::Enum(position) => {
             let _ = write!(out, "{position}");
         }

@@ -32,8 +32,8 @@ pub fn parts(text: &str) -> SqlResult<Parts<'_>> {
             Parts::Array(elements)
         }
         _ => {
-            // Decode a string's escapes, because valid JSON may have some that cannot be converted
-            // to text.
+            // Parse the scalar with decoding enabled, to reject string escapes that are valid JSON
+            // but cannot be converted to text, such as `\u0000`.
             parser.build = true;
             parser.value(0, "JSON value")?;
             Parts::Scalar(&text[start..parser.position])
@@ -96,7 +96,8 @@ pub fn part_text(part: &str) -> SqlResult<Option<String>> {
     }
 }
 
-/// Appends the value without members that are null, and without blanks.
+/// Implements `json_strip_nulls`: appends `text` without the object members whose value is null,
+/// and without white space between tokens.
 pub fn write_without_nulls(text: &str, out: &mut String) -> SqlResult<()> {
     limits::check();
     match parts(text)? {

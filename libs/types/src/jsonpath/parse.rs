@@ -8,7 +8,8 @@ use crate::sqlstate;
 
 /// The maximum nesting depth of parentheses, filters and operators.
 const MAX_DEPTH: usize = 400;
-/// The maximum number of operands, which bounds the tree height of an operator chain.
+/// The maximum number of operands in a `jsonpath`. It limits the depth of the syntax tree that a
+/// chain such as `1 + 1 + ...` produces.
 const MAX_OPERANDS: usize = 10_000;
 
 pub(super) fn parse(text: &str) -> SqlResult<JsonPath> {

@@ -1,4 +1,5 @@
-//! Canonical texts and errors. The expected results come from PostgreSQL 16.
+//! Tests of the normalized output and the syntax errors of `jsonpath`. The expected results come
+//! from PostgreSQL 16.
 
 use super::JsonPath;
 

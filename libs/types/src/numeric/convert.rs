@@ -102,7 +102,8 @@ impl Numeric {
             // gives the correctly rounded result.
             return mantissa as f64 / 10_f64.powi(scale.into());
         }
-        // Rust's parser accepts "NaN", "Infinity" and every decimal number.
+        // The fallback is never used: Rust's parser accepts "NaN", "Infinity" and every decimal
+        // number.
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 

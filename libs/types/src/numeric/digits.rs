@@ -12,7 +12,8 @@ const POWERS: [u16; 4] = [1_000, 100, 10, 1];
 /// heap allocation.
 pub type GroupVec = SmallVec<[u16; 16]>;
 
-/// `±Σ groups[i] · 10000^(weight − i)`, shown with `scale` digits after the point.
+/// A number of any size, as groups of four decimal digits. Its value is `±Σ groups[i] ·
+/// 10000^(weight − i)`, and it is displayed with `scale` digits after the point.
 #[derive(Clone, Debug)]
 pub(crate) struct Digits {
     pub negative: bool,
@@ -218,8 +219,8 @@ impl Digits {
             limits::check();
             let left = u64::from(left);
             for (right_index, &right) in other.groups.iter().enumerate() {
-                // Each sum adds at most 2^31 products, each below 10^8, so it cannot overflow 64
-                // bits.
+                // This cannot overflow 64 bits: each element of `sums` receives at most 2^31
+                // products, each below 10^8.
                 sums[left_index + right_index + 1] += left * u64::from(right);
             }
         }

@@ -154,7 +154,8 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
         .and_then(|estimate| estimate.digits())
         .unwrap_or_else(|| Digits::from_mantissa(1, 0));
     root.weight += even / 2;
-    // Each iteration doubles the correct digits, so 64 are enough for any scale.
+    // Each iteration of Newton's method doubles the number of correct digits, so 64 iterations are
+    // enough for any scale.
     for _ in 0..64 {
         let next = root.add(&value.div_truncated(&root, working)).mul(&half, working);
         let difference = next.sub(&root);

@@ -167,7 +167,8 @@ fn numeric_sqrt_exp_log_and_power_match_postgresql() {
         number("2").power(&number("100")).expect("small").to_string(),
         "1267650600228229401496703205376"
     );
-    // The square root inside this power must terminate although its last digit oscillates.
+    // Computing this power takes a square root whose last digit oscillates between iterations. The
+    // iteration must still terminate.
     let wide = number("49306394493.4965").power(&number("20.48243396")).expect("fits");
     assert!(wide.to_string().len() > 200);
     assert_eq!(Numeric::factorial(20).expect("small").to_string(), "2432902008176640000");

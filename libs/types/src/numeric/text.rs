@@ -18,12 +18,12 @@ fn syntax_error(text: &str) -> SqlError {
     )
 }
 
-/// PostgreSQL's white space around numbers.
+/// Whether PostgreSQL treats `byte` as white space around a number.
 pub(crate) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
 
-/// Removes PostgreSQL's white space from both ends.
+/// Trims the characters that PostgreSQL treats as white space from both ends of `text`.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|character: char| character.is_ascii() && is_space(character as u8))
 }

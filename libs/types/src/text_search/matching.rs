@@ -1,4 +1,4 @@
-//! Whether a document satisfies a query.
+//! Decides whether a `tsvector` document matches a `tsquery`.
 
 use super::query::{Operand, Query};
 use super::vector::Vector;

@@ -63,8 +63,8 @@ impl Query {
     }
 }
 
-/// The checksum that orders the words of queries. It uses the reflected CRC-32 table, but shifts
-/// left instead of right.
+/// The checksum by which PostgreSQL orders the words of a `tsquery`. It is a variant of CRC-32 that
+/// uses the bit-reflected table, but shifts left instead of right.
 pub fn word_checksum(word: &str) -> i32 {
     let mut sum = u32::MAX;
     for byte in word.bytes() {
@@ -77,7 +77,8 @@ pub fn word_checksum(word: &str) -> i32 {
     (sum ^ u32::MAX) as i32
 }
 
-/// The sort key of a value in canonical text; `None` for other types.
+/// The sort key of a `tsvector` or `tsquery` value that is given in its text form. `None` for other
+/// types.
 pub fn sort_key(type_oid: Oid, text: &str) -> Option<Vec<u8>> {
     match type_oid {
         oid::TSVECTOR => Vector::parse(text).ok().map(|vector| vector.sort_key()),

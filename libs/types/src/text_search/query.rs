@@ -6,7 +6,7 @@ use super::vector::write_word;
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// The largest distance of a phrase.
+/// The largest distance `N` in the phrase operator `<N>`.
 const MAX_DISTANCE: i64 = 16_384;
 /// How deep a query may be nested.
 const MAX_DEPTH: usize = 500;
@@ -15,7 +15,8 @@ const MAX_DEPTH: usize = 500;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Operand {
     pub word: String,
-    /// Bits 0 to 3 for weights D to A; 0 for any.
+    /// The weights that a matching lexeme may have: bits 0 to 3 stand for D to A. Zero accepts any
+    /// weight.
     pub weights: u8,
     pub prefix: bool,
 }
@@ -34,7 +35,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// The maximum number of binary operators, which bounds the tree height of an operator chain.
+    /// The maximum number of binary operators in a `tsquery`. It limits the depth of the tree that
+    /// a chain such as `a & b & ...` produces.
     pub const MAX_OPERATORS: usize = 20_000;
 
     /// Parses the text form, without normalizing the words.

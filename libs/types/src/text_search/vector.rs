@@ -205,7 +205,8 @@ impl Reader<'_> {
             }
             self.rest = &self.rest[digits..];
             let mut weight = 0;
-            // Weight D equals the default of 0, so another weight letter may follow it.
+            // Read the weight letter. Weight D is 0, which also means that no weight is set yet, so
+            // another letter may follow a D.
             while weight == 0 {
                 weight = match self.rest.bytes().next().map(|byte| byte.to_ascii_lowercase()) {
                     Some(b'a' | b'*') => 3,

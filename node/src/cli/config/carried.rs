@@ -1,5 +1,6 @@
-//! Reads the options that a blue/green deployment copies to green, from this process's arguments or
-//! from another process's command line, environment and configuration file.
+//! Reads the options that a blue/green deployment copies to the new (green) cluster. They come
+//! either from this process's arguments, or from another process's command line, environment and
+//! configuration file.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_start_option_is_classified_for_blue_green_deployments() {
+    fn every_start_option_is_listed_in_the_blue_green_option_table() {
         let root = command();
         let start = root.find_subcommand(START).expect("it exists");
         let mut defined = Vec::from_iter(super::super::options(start).map(|(name, _)| name));

@@ -170,7 +170,8 @@ impl ConfigFile {
         texts.into_iter().map(flag).collect()
     }
 
-    /// Paths are relative to the file, so that commands find the same directory from anywhere.
+    /// Resolves a path from the configuration file. A relative path is relative to the file's
+    /// directory, so it does not depend on where a command is run.
     fn resolve(&self, path: &str) -> PathBuf {
         match (path.strip_prefix("~/"), std::env::home_dir()) {
             (Some(rest), Some(home)) => home.join(rest),
@@ -200,7 +201,8 @@ impl ConfigFile {
     }
 }
 
-/// UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell writes.
+/// Decodes the configuration file as UTF-8, or as UTF-16 if it has a byte order mark. Windows
+/// PowerShell writes the latter.
 fn decode(bytes: &[u8]) -> Option<String> {
     let unit = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,

@@ -33,7 +33,7 @@ fn start(contents: &[u8], flags: &[&str]) -> StartOptions {
 }
 
 #[test]
-fn command_line_with_config_passes_clap_assertions() {
+fn cli_definition_with_the_config_option_passes_clap_debug_assert() {
     command().debug_assert();
 }
 
@@ -77,7 +77,7 @@ fn config_file_accepts_byte_order_marks_utf16_and_any_line_ending() {
 }
 
 #[test]
-fn config_error_names_line_and_fix() {
+fn config_file_errors_give_the_line_number_and_suggest_a_fix() {
     for (contents, expected) in [
         ("sql-adr = 'a'", "unknown key \"sql-adr\"; the nearest valid key is \"sql-addr\""),
         ("QUORATE_CACHE = 1", "the nearest valid key is \"cache\""),

@@ -15,7 +15,7 @@ pub enum Concurrency {
 }
 
 impl Concurrency {
-    /// The name and value of the setting.
+    /// The name and value of the session setting that selects this concurrency mode.
     pub fn setting(self) -> (String, String) {
         let value = match self {
             Concurrency::Optimistic => "optimistic",

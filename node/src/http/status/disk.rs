@@ -18,7 +18,7 @@ struct Sample {
     storage_bytes: u64,
 }
 
-/// The latest sizes of the file system and of storage.
+/// The latest measurements of the file system's space and of the size of the node's storage.
 pub struct DiskSamples {
     latest: Arc<Mutex<Sample>>,
     /// Dropping this sender stops the sampling thread.

@@ -1,4 +1,5 @@
-//! Metrics that the alert rules in `deploy/prometheus` need beyond those of the roles.
+//! Exports the node health metrics that the alert rules in `deploy/prometheus` need and that no
+//! role exports itself.
 
 use admin::api::status::StatusDocument;
 use membership::disk::DiskHealth;

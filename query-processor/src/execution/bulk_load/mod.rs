@@ -1,8 +1,9 @@
 //! The bulk path of index builds and table rewrites: sorts their key-value pairs, then commits them
 //! in large batches.
 //!
-//! Nothing is read before a write. Duplicate keys are adjacent after the sort. Each batch follows
-//! the previous one in key order, so storage finds its range empty and writes it as one file.
+//! No key is looked up before it is written, because the sort puts duplicate keys next to each
+//! other. Each batch follows the previous one in key order, so storage finds the batch's key range
+//! empty and writes the batch as one file.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::services::Services;
 use crate::transaction::BULK_BYTES;
 
 /// The size of one bulk-load commit in a multi-node cluster. The commit must be small enough to
-/// cross a slow link before its votes expire.
+/// cross a slow link before the other shards' votes for it expire.
 const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
@@ -72,7 +73,8 @@ pub fn sort_index(
     }
 }
 
-/// Splits the sorted pairs of one relation into commits, stopping at the first duplicate key.
+/// Splits the sorted key-value pairs of one table or index into batches, each to be committed
+/// separately. Stops at the first duplicate key.
 pub struct Batches {
     sorted: SortedPairs,
     relation: Arc<Relation>,
@@ -137,7 +139,8 @@ impl Batches {
         duplicate_error(environment, &target, key, value).map(Some)
     }
 
-    /// Writes all sorted key-value pairs to a table or an index that the transaction has created.
+    /// Writes all the sorted key-value pairs to their table or index, which the transaction must
+    /// have created.
     pub fn load(mut self, environment: &StatementEnvironment) -> SqlResult<()> {
         let (mut writes, mut commits) = (self.next()?, 0);
         while !writes.is_empty() {

@@ -43,7 +43,8 @@ pub fn convert(
         && catalog::user_values::range_element(catalog, ty)
             .is_some_and(|bound| composite_fields(catalog, bound).is_some())
     {
-        // Changing the fields could change how the range's bounds compare.
+        // Reject a range whose bounds are composite values, because changing their fields could
+        // change how the bounds compare.
         let message = "cannot alter a composite type while ranges of composite values are stored";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }

@@ -1,9 +1,11 @@
-//! Turns the locks and dependencies of a DDL statement into its transaction's conflict checks.
+//! Turns the locks and dependencies of a DDL statement into conflict checks for its transaction's
+//! commit.
 //!
-//! DDL on dependent objects conflicts through their descriptor rows, like the parent and child of a
-//! foreign key. Creating an object takes a key share on the descriptors that it depends on, and
-//! ACCESS EXCLUSIVE writes a descriptor exclusively. Conflicts between DDL and row writes are
-//! handled by [`crate::transaction::table_locks`].
+//! DDL statements on dependent objects conflict through the catalog rows that hold the objects'
+//! descriptors, as writes to the parent and child of a foreign key do. Creating an object checks
+//! the descriptors that it depends on like FOR KEY SHARE, and an ACCESS EXCLUSIVE lock becomes an
+//! exclusive write of the descriptor. Conflicts between DDL and row writes are handled by
+//! [`crate::transaction::table_locks`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,9 +39,9 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
     transaction.tables.lock(table_locks(catalog, effects));
     depend_on(environment, &effects.locks.dependencies);
-    // Make the commit conflict with any change to the descriptors of the granted roles. Each
-    // descriptor is checked as a range of one key, because a transaction keeps only one conflict
-    // class per key, and these keys already have the class `KeyShare`.
+    // Make the commit conflict with any change to the descriptors of the granted roles. A
+    // transaction keeps only one conflict class per key, and these keys already have the weak class
+    // `KeyShare`. So check each descriptor as a key range that contains just that key.
     for key in effects.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
         transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
     }

@@ -15,8 +15,8 @@ use crate::execution::environment::StatementEnvironment;
 /// The mapping from a table's old row layout to its new one.
 pub struct Conversion {
     old: RowCodec,
-    /// The codec of the new layout. It also supplies the values of columns that were added with a
-    /// constant default.
+    /// Encodes and decodes rows in the table's new layout. It also supplies the values of columns
+    /// that were added with a constant default.
     new: RowCodec,
     /// For each new column, an expression over the old row. `None` copies the old column of the
     /// same number.
@@ -24,9 +24,9 @@ pub struct Conversion {
 }
 
 impl Conversion {
-    /// Prepares the conversion of rows from `old` to `new`. For each leading column of `new`,
-    /// `texts` has the SQL expression that computes it from the old row. `None` keeps the column's
-    /// value.
+    /// Prepares the conversion of rows from the table definition `old` to `new`. `texts[i]` is the
+    /// SQL expression that computes column `i` of `new` from the old row. A column whose entry is
+    /// `None` or absent keeps its value.
     pub fn new(
         environment: &StatementEnvironment,
         old: &Arc<Relation>,
@@ -74,7 +74,8 @@ impl Conversion {
         self.columns.iter().flatten()
     }
 
-    /// Whether a row has the same key each time it is converted.
+    /// Whether converting the same row twice always gives the same key. That is not so if, for
+    /// example, a primary key column is computed by a volatile expression.
     pub fn keeps_keys(&self) -> bool {
         let relation = self.new.relation();
         let Some(primary) = relation.primary_key() else { return self.old.primary().is_none() };

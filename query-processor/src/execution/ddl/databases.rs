@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// Waits for the other sessions in `database` to end, and returns how many remain on reachable
-/// nodes. With `terminate`, it signals them first.
+/// nodes. With `terminate`, it first tells those sessions to terminate.
 pub fn sessions_in(
     environment: &StatementEnvironment,
     database: &str,
@@ -99,8 +99,9 @@ pub fn copy_template(
     Ok(())
 }
 
-/// Allocates new OIDs for the objects that are identified cluster-wide: relations, table ids,
-/// indexes and constraints. Types keep their OIDs, because rows may contain them.
+/// For copying a database: allocates new OIDs for the objects whose OIDs must be unique across the
+/// cluster, namely relations, table ids, indexes and constraints. Types keep their OIDs, because
+/// stored rows may contain them.
 fn new_oids(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
     let mut new = HashMap::new();
     for relation in source.relations().filter(|relation| !relation.is_virtual()) {

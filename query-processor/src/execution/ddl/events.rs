@@ -16,7 +16,8 @@ use crate::execution::ddl::job_record::Job;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::events::{Author, Event, Log};
 
-/// An event names this many objects, and counts the rest.
+/// The `sys.events` entry of a DDL statement lists at most this many objects by name, and gives
+/// only the number of the others.
 const NAMED_OBJECTS: usize = 10;
 
 /// Adds the DDL statement's `sys.events` entry to its transaction, unless the statement changes
@@ -61,8 +62,8 @@ pub fn record(
     environment.transaction.write(Log::Definitions.insertion(event, unique))
 }
 
-/// Deletes the event of a statement whose job has failed, in the transaction that undoes the
-/// statement.
+/// Deletes the `sys.events` entry of a DDL statement whose background job has failed. The deletion
+/// is part of the transaction that undoes the statement.
 pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
     if !environment.services.allows(ClusterVersion::V3) {
         return Ok(());
@@ -134,8 +135,8 @@ fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
         };
         let old_name = before.as_ref().map(|before| name_of(catalog, before));
         details.extend(old_name.filter(|old| *old != name).map(|old| format!("was {old}")));
-        // Creating or dropping an object also updates the objects that refer to it. Updated objects
-        // are therefore listed after created and dropped ones.
+        // List updated objects after created and dropped ones, because an update is often only a
+        // side effect: creating or dropping an object also updates the objects that refer to it.
         let is_updated = before.is_some() && after.is_some();
         objects.push(match details.is_empty() {
             true => (is_updated, name),

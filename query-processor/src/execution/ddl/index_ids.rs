@@ -29,8 +29,8 @@ pub fn counter_removal(table: TableId) -> Write {
 /// is left.
 pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResult<u16> {
     let (services, rows) = (&environment.services, table.table_id);
-    // The table's storage id is new in this statement, so no earlier index can have left entries
-    // under it.
+    // If this statement has just allocated the id under which the table's rows are stored, no
+    // earlier index can have left entries under that id, so `next_index` is safe to use.
     if environment.catalog.relation_of_table(rows).is_none() {
         return Ok(table.next_index);
     }

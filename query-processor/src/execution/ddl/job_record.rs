@@ -1,5 +1,5 @@
-//! The stored record of a schema change job, keyed by the OID of its object: a format byte, then
-//! the job.
+//! The stored record of a schema change job. Its key is the OID of the job's index, constraint or
+//! table, and its value is a format byte followed by the serialized job.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerName {
     pub node: u32,
-    /// A value that differs for each start of the node.
+    /// A value that differs for each start of the node, to tell its current process from earlier
+    /// ones.
     pub start: u128,
 }
 
@@ -36,8 +37,8 @@ pub enum Task {
     Index,
     /// Validate a check or foreign key constraint.
     Constraint {
-        /// Whether the constraint is new. If validation fails, a new constraint is dropped, and an
-        /// existing one stays NOT VALID.
+        /// Whether the job's statement added the constraint. If validation fails, a newly added
+        /// constraint is dropped, while one that existed before stays NOT VALID.
         is_new: bool,
     },
     /// Rewrite the table's rows to a new definition.
@@ -76,7 +77,7 @@ pub enum State {
         message: String,
         detail: Option<String>,
     },
-    /// The job's object was dropped.
+    /// The job ended early, for example because its index, constraint or table was dropped.
     Cancelled,
 }
 
@@ -132,7 +133,8 @@ impl Job {
     }
 
     /// The write that stores the job's record. A worker that claims the job must pass a conflict
-    /// `class`; a progress update passes `None`.
+    /// `class`, so that two claims conflict. A progress update passes `None`, for no conflict
+    /// check.
     pub fn write(&self, class: Option<ConflictClass>) -> SqlResult<Write> {
         let mut value = vec![FORMAT];
         value = postcard::to_extend(self, value).map_err(|error| {
@@ -278,8 +280,8 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
         }
         environment.check_interrupts_now()?;
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
-        // Only a job on this node ends this wait early. The end of a job on another node is found
-        // by polling.
+        // The wait ends early only when a job on this node ends. If the job runs on another node,
+        // this loop notices its end by polling.
         let _ = services.block_on(ended);
         pause = (pause * 2).min(POLL_INTERVALS.1);
     }

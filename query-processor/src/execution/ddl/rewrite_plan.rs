@@ -1,4 +1,5 @@
-//! Decides whether a table rewrite can run online, and describes it for the job.
+//! Decides whether a table rewrite can run online, as a background job, and builds the plan that
+//! this job follows.
 
 use std::sync::Arc;
 
@@ -40,8 +41,9 @@ pub fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
 }
 
 impl RewritePlan {
-    /// Returns a plan if the statement only converts the rows of one plain table, and converting a
-    /// row again gives the same key.
+    /// Returns the plan for an online rewrite, if the statement allows one: its only work on rows
+    /// must be to convert those of one ordinary table, and converting a row twice must give the
+    /// same key.
     pub fn of(
         environment: &StatementEnvironment,
         effects: &DdlEffects,
@@ -52,8 +54,8 @@ impl RewritePlan {
                 RowWork::Rewrite { old, columns, .. } if rewritten.is_none() => {
                     rewritten = Some((old, columns));
                 }
-                // These validations can run online, because the rewrite job checks the constraints
-                // as it copies each row.
+                // These validations do not prevent an online rewrite, because the rewrite job
+                // checks the constraints as it copies each row.
                 RowWork::ValidateCheck { .. } | RowWork::ValidateNotNull { .. } => {}
                 RowWork::FreshTable { .. } | RowWork::DropRows { .. } => {}
                 _ => return Ok(None),
@@ -78,9 +80,9 @@ impl RewritePlan {
         if !is_plain || depends_on_session(environment, old, new, columns) {
             return Ok(None);
         }
-        // `old` already includes the effects of the statement's earlier actions. If one of them
-        // added a column, the conversion expressions may refer to it, but the stored rows do not
-        // have it.
+        // Return `None` if an earlier action of the same ALTER TABLE added a column, which `old`
+        // then includes. The conversion expressions may refer to that column, but the stored rows
+        // do not have it.
         let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
         if before.columns.len() != old.columns.len() {
             return Ok(None);
@@ -101,7 +103,7 @@ impl RewritePlan {
         Ok(decoded(&self.old)?.oid)
     }
 
-    /// The storage id of the converted rows.
+    /// The table id under which the converted rows are stored.
     pub fn new_table(&self) -> SqlResult<TableId> {
         Ok(decoded(&self.new)?.table_id)
     }

@@ -31,7 +31,8 @@ use crate::execution::vector_indexes;
 /// The number of rows that DDL reads or writes at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-/// Writes changed descriptors and their name rows to the transaction.
+/// Adds the changed descriptors, and the catalog rows that map names to them, to the transaction's
+/// writes.
 pub fn write_descriptors(
     environment: &StatementEnvironment,
     changes: &[DescriptorChange],
@@ -98,8 +99,8 @@ fn relation(environment: &StatementEnvironment, oid: Oid) -> SqlResult<Arc<Relat
     environment.catalog.relation(oid).cloned().ok_or_else(|| missing(oid))
 }
 
-/// Performs one work item, blocking the thread. Returns the row count if the item fills a table
-/// from a query.
+/// Performs one piece of a DDL statement's work on rows, such as an index build, and blocks the
+/// thread meanwhile. Returns the row count if the work fills a table from a query.
 pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
     let maintained = match work {
         RowWork::BuildIndex { table, .. }
@@ -111,9 +112,9 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
         RowWork::Populate { table, .. } => Some(relation(environment, *table)?)
             .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
-        // Do not switch to a table's owner for these kinds of work. A rewrite switches roles
+        // These kinds of work do not run as the table's owner. A table rewrite switches roles by
         // itself. A domain's CHECK must not run as the owner of a table that uses the domain,
-        // because that owner did not write it.
+        // because that owner did not write the CHECK.
         RowWork::Rewrite { .. }
         | RowWork::RewriteComposites { .. }
         | RowWork::ValidateDomain { .. }
@@ -247,8 +248,8 @@ fn rewrite(
     let old = &Arc::new(old.clone());
     let new = relation(environment, table)?;
     let conversion = Conversion::new(environment, old, &new, columns)?;
-    // USING and DEFAULT expressions come from the statement and run as its role. Index expressions
-    // and constraints run as the table's owner.
+    // Evaluate index expressions and constraints as the table's owner. USING and DEFAULT
+    // expressions come from the statement, so they still run as the statement's role.
     as_owner(environment, &new, |owner| {
         vector_indexes::carry_over(owner, old, &new)?;
         let target = owner.target(table)?;
@@ -280,7 +281,8 @@ fn rewrite(
     .map_err(|error| while_rewriting(&new, error))
 }
 
-/// Rewords a unique or exclusion violation among existing rows as index creation reports it.
+/// Rewords a unique or exclusion violation that a table rewrite finds among existing rows, to match
+/// the error of CREATE INDEX.
 pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
     let name = error.fields().constraint.clone();
     if let Some(name) = name.as_ref().filter(|_| error.sqlstate() == sqlstate::EXCLUSION_VIOLATION)
@@ -335,8 +337,8 @@ fn qualified(environment: &StatementEnvironment, relation: &Relation) -> String 
     catalog::qualified(schema.map_or("public", |schema| schema.name.as_str()), &relation.name)
 }
 
-/// The FROM item for the rows that a table's constraints cover: its partitions', but not its
-/// inheritance children's.
+/// The FROM item that selects the rows to which a table's constraints apply. It includes the
+/// table's partitions, but not its inheritance children.
 fn own_rows(environment: &StatementEnvironment, relation: &Relation) -> String {
     let only = if relation.is_partitioned() { "" } else { "ONLY " };
     format!("{only}{}", qualified(environment, relation))
@@ -577,7 +579,8 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
     let schema = environment.catalog.schema(relation.schema).ok_or_else(|| missing(table))?;
     let mut query = catalog::bound::query(&environment.catalog, text)?;
     let insert = ast::Statement::Insert(Box::new(ast::Insert {
-        // A WITH clause that modifies data must be at the top level.
+        // Move the query's WITH clause up to the INSERT, because a WITH clause that modifies data
+        // must be at the top level of a statement.
         with: query.with.take(),
         table: ast::ObjectName {
             parts: vec![schema.name.clone(), relation.name.clone()],

@@ -20,8 +20,8 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::settings::Settings;
 
-/// Built-in functions that are not immutable, but read only the settings that
-/// [`has_other_formats`] compares.
+/// Built-in functions that are not immutable, but depend only on formatting settings such as
+/// `DateStyle`. [`has_other_formats`] checks those settings.
 const FORMATTING_FUNCTIONS: [&str; 14] = [
     "anytextcat",
     "array_to_string",
@@ -39,8 +39,8 @@ const FORMATTING_FUNCTIONS: [&str; 14] = [
     "to_timestamp",
 ];
 
-/// The state that one node of an expression depends on, besides its operands and formatting
-/// settings such as `DateStyle`.
+/// What one node of an expression tree reads from the session. Its operands do not count, and
+/// neither do formatting settings such as `DateStyle`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Dependence {
     None,
@@ -99,8 +99,8 @@ fn of_function(types: &dyn TypeCatalog, function: &FunctionDef) -> Dependence {
     }
 }
 
-/// Whether the text form of a type may contain object names, which depend on `search_path`.
-/// Any composite type may have such a field.
+/// Whether the text form of a value of type `ty` may contain object names, as a `regclass` does.
+/// Such text depends on `search_path`. Every composite type is assumed to have such a field.
 fn may_hold_names(types: &dyn TypeCatalog, ty: Oid) -> bool {
     let ty = base_type(types, ty);
     match element_type(types, ty) {
@@ -175,8 +175,8 @@ fn any_needs_session(
         || has_changed(environment, &["search_path"])
         || environment.session.with_settings(Settings::has_custom);
     let may_differ = |node: &Expr| match dependence(types, node) {
-        // Reading the clock is harmless: the job gets the result that the statement would have got
-        // had it run later.
+        // An expression may read the clock: the background job then gets the same result that the
+        // statement would have got if it had run later.
         Dependence::None | Dependence::Time => false,
         Dependence::ImmutableRoutine => other_settings,
         Dependence::Session => true,

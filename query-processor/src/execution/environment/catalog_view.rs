@@ -18,7 +18,8 @@ use crate::execution::literals::read_statement_literal;
 fn schemas_of_calls(catalog: &Catalog, role: &EffectiveRole, schema: Option<&str>) -> Vec<Oid> {
     match schema {
         Some(schema) => catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect(),
-        // Functions in the temporary schema must be called by their qualified names.
+        // Leave out the temporary schema: a function in it can only be called by its qualified
+        // name.
         None => {
             let schemas = role.search_path().iter().copied();
             schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
@@ -26,7 +27,8 @@ fn schemas_of_calls(catalog: &Catalog, role: &EffectiveRole, schema: Option<&str
     }
 }
 
-/// Type names are qualified unless the search path makes them visible.
+/// Looks up types in the statement's catalog. A type's name is schema-qualified unless the type is
+/// visible through the search path.
 impl TypeCatalog for StatementEnvironment {
     fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
         self.catalog.facts(type_oid)

@@ -182,7 +182,8 @@ impl EvalContext for StatementEnvironment {
     fn may_read(&self, relation: Oid, column: i16) -> bool {
         let Some(relation) = self.catalog.relation(relation) else { return true };
         let (catalog, role) = (&self.catalog, self.role.oid());
-        // Row-level security may hide the row, so errors must not show its values.
+        // If row-level security applies, the row may be hidden from this role, so an error must not
+        // show its values.
         if row_security::enforced(catalog, relation, role).is_some() {
             return false;
         }

@@ -102,8 +102,9 @@ impl Environment for StatementEnvironment {
     }
 
     fn guard(&self, gap: Gap) -> SqlResult<()> {
-        // A gap in a temporary table needs no conflict check, because no other transaction writes
-        // to the table.
+        // `gap` is an index range in which an exclusion constraint found no conflicting row; COMMIT
+        // must check that no other transaction has added one. Skip this for a temporary table,
+        // which no other transaction writes.
         if !is_temporary(&gap.floor) {
             self.transaction.guard_gap(gap);
         }

@@ -15,7 +15,7 @@ const CLOCK_PERIOD: u64 = 64;
 
 pub struct Interrupts {
     handle: SessionHandle,
-    /// From `statement_timeout` and `transaction_timeout`.
+    /// The deadlines that `statement_timeout` and `transaction_timeout` set.
     timeouts: Deadlines,
     age_deadline: Instant,
     calls: AtomicU64,
@@ -60,8 +60,8 @@ impl Interrupts {
         self.timeouts = outer.timeouts;
     }
 
-    /// Whether a frequent caller should run [`Interrupts::check`] now: after a cancel request, and
-    /// otherwise periodically.
+    /// Whether code that polls for interrupts in a tight loop should run [`Interrupts::check`] now.
+    /// True after a cancel request, and otherwise once in `CLOCK_PERIOD` calls.
     pub fn is_check_due(&self) -> bool {
         self.handle.is_cancelled()
             || self.calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(CLOCK_PERIOD)

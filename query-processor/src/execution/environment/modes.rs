@@ -7,7 +7,8 @@ pub struct StatementModes {
     is_read_only: bool,
     may_flush: bool,
     may_commit: bool,
-    /// From SET CONSTRAINTS: a constraint's OID, or 0 for all, and whether it is deferred.
+    /// The SET CONSTRAINTS commands so far, in order: each has a constraint's OID, or 0 for ALL,
+    /// and whether it was set to DEFERRED.
     constraint_timing: Vec<(Oid, bool)>,
 }
 
@@ -25,7 +26,8 @@ impl StatementModes {
         self.is_read_only
     }
 
-    /// Whether rows of fresh tables may be committed ahead, because no savepoint could undo them.
+    /// Whether rows of tables that this transaction has created may be committed ahead of its
+    /// COMMIT. This requires that no rollback to a savepoint could undo them.
     pub fn may_flush(&self) -> bool {
         self.may_flush
     }
@@ -47,7 +49,8 @@ impl StatementModes {
         &self.constraint_timing
     }
 
-    /// Whether a constraint is deferred. `initially` applies unless SET CONSTRAINTS has covered it.
+    /// Whether a constraint is deferred. `initially` is its declared default, which applies unless
+    /// SET CONSTRAINTS has set this constraint or ALL.
     pub fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
         let last = self.constraint_timing.iter().rfind(|(oid, _)| *oid == constraint || *oid == 0);
         last.map_or(initially, |(_, deferred)| *deferred)

@@ -1,4 +1,5 @@
-//! Derives the environment of a function's statements from that of the calling statement.
+//! Derives the `StatementEnvironment` in which a function's statements run from that of the calling
+//! statement.
 
 use std::sync::Arc;
 
@@ -27,8 +28,9 @@ impl StatementEnvironment {
         inner
     }
 
-    /// Like [`StatementEnvironment::again`], but the result sees all of the transaction's writes,
-    /// even if `self` runs a cursor's query that ignores later ones.
+    /// Creates an environment for another statement at the same call depth, like
+    /// [`StatementEnvironment::again`]. The new one sees all of the transaction's writes, even if
+    /// `self` runs a cursor's query and so ignores the writes made after the cursor was opened.
     fn without_view(&self) -> StatementEnvironment {
         let (epoch, changed) = self.session.changed();
         let changed = changed.filter(|_| epoch != self.change_epoch);

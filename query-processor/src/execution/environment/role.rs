@@ -8,7 +8,8 @@ use types::Oid;
 use crate::execution::session_cell::{CurrentRole, SessionCell};
 use crate::settings::search_path;
 
-/// The session's current role, or the owner of a function or table while its code runs.
+/// The role whose privileges a statement uses: the session's current role, or the owner of a
+/// function or table while code runs as that owner.
 pub struct EffectiveRole {
     oid: Oid,
     name: Arc<str>,

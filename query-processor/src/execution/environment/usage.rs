@@ -8,13 +8,14 @@ use types::Oid;
 
 #[derive(Default)]
 pub struct StatementUsage {
-    /// The tables that are already locked and registered with the transaction for writing.
+    /// The tables that the statement has already locked and has declared to the transaction as
+    /// written.
     touched: Mutex<Vec<Oid>>,
-    /// A lower bound on the bytes of bulk-loaded rows that this statement has committed ahead of
-    /// its transaction.
+    /// At least this many bytes of the rows that this statement has bulk-loaded are already
+    /// committed, ahead of the transaction's own COMMIT.
     flushed_bytes: AtomicUsize,
-    /// For each sequence, how many values the statement has drawn in cluster-wide order, as locking
-    /// mode does.
+    /// For each sequence, how many values the statement has drawn in locking mode, where values are
+    /// handed out in one order across the cluster.
     sequence_draws: Mutex<HashMap<Oid, i64>>,
 }
 

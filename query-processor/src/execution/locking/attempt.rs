@@ -50,29 +50,32 @@ pub enum Restart {
 
 #[derive(Default)]
 struct State {
-    /// Where the statement is executing. `None` while it cannot be restarted.
+    /// Whether the statement is executing on the connection's task or on its own thread. `None`
+    /// while the statement cannot be restarted.
     runner: Option<Runner>,
     restart: Option<Restart>,
     /// The keys of the rows that have matched the statement in this execution. A restart processes
     /// only these rows. `None` if this execution does not collect them.
     seen: Option<Vec<Bytes>>,
-    /// Whether `seen` holds every qualifying row. An execution of the statement can end before it
-    /// has read all rows.
+    /// Whether `seen` holds the key of every row that matches the statement. It may not, because an
+    /// execution of the statement can end before it has read all rows.
     has_seen_all: bool,
     candidates: Option<Candidates>,
-    /// The tables in which primary keys were updated between the snapshot of `candidates` and the
-    /// current one. Read when first needed.
+    /// The tables in which a primary key was updated between the snapshot at which `candidates`
+    /// were collected and the current snapshot. Loaded when first needed.
     key_changes: Option<BTreeSet<TableId>>,
 }
 
-/// The rows that matched in an earlier execution of a statement, to which its restart is limited.
+/// The keys of the rows that matched in an earlier execution of a statement. When the statement is
+/// restarted, it processes only these rows.
 struct Candidates {
     keys: HashSet<Bytes>,
     snapshot: Timestamp,
 }
 
-/// The state of the current execution of a statement, which may be restarted. The timestamps are
-/// used only under READ COMMITTED.
+/// The state of the current execution of a statement. In locking mode, a statement may be
+/// restarted, for example when a row that it locks has changed. The timestamps are used only under
+/// READ COMMITTED.
 pub struct Attempt {
     snapshot: AtomicU64,
     /// The timestamp up to which the environment's catalog is known to be current.
@@ -81,7 +84,8 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Creates the state for an environment that has the transaction's latest snapshot and catalog.
+    /// Creates the restart state of a statement that starts with the transaction's latest snapshot
+    /// and catalog.
     pub fn new(transaction: &Transaction) -> Attempt {
         let catalog_at = transaction.timestamps().map_or(0, |all| all.catalog().0).into();
         Attempt { snapshot: transaction.tau_start().0.into(), catalog_at, state: Mutex::default() }
@@ -115,8 +119,9 @@ impl Attempt {
         let ended = std::mem::take(&mut *state);
         state.candidates = match &ended.restart {
             None => None,
-            // After a wait for a table lock, do not limit the restart to the rows matched so far.
-            // As in PostgreSQL, a statement sees what was committed while it waited for a table.
+            // A restart normally processes only the rows that have matched so far. Do not add that
+            // limit after a wait for a table lock: as in PostgreSQL, a statement sees what was
+            // committed while it waited for a table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
                 let seen = ended.seen.filter(|_| ended.has_seen_all);
@@ -129,7 +134,8 @@ impl Attempt {
         ended.restart
     }
 
-    /// Clears the state left by an earlier statement in the same environment.
+    /// Clears the restart state, such as a pending restart and the matched rows, that an earlier
+    /// statement in the same environment has left.
     pub fn forget(&self) {
         *self.state.lock() = State::default();
     }
@@ -139,8 +145,8 @@ impl Attempt {
     }
 
     /// Records that the statement has read outdated data, and returns whether it will be restarted.
-    /// `keeps_candidates` is false if its table was redefined; the restart is then not limited to
-    /// the rows that matched before.
+    /// A restart normally processes only the rows that matched before. Pass false for
+    /// `keeps_candidates` to lift that limit, as is needed if the table was redefined.
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
         if !keeps_candidates {
@@ -153,11 +159,11 @@ impl Attempt {
     }
 
     /// Whether a restarted statement may process the row at `key`. It may if the row matched in the
-    /// statement's first execution, or if primary keys have changed in the row's table since.
-    /// Individual key changes are not tracked, so all rows of such a table are allowed.
+    /// statement's first execution. It also may if a primary key in the row's table has been
+    /// updated since then, because individual key changes are not tracked.
     ///
-    /// `key_changes` finds these tables, given the snapshot and the matching keys of that first
-    /// execution. If it returns `None`, all rows are allowed.
+    /// The callback `key_changes` finds the tables with such updates, given the snapshot and the
+    /// matching keys of the first execution. If it returns `None`, all rows are allowed.
     pub(super) fn is_candidate(
         &self,
         key: &Bytes,
@@ -218,9 +224,9 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     Ok(())
 }
 
-/// Takes locks while the executor is running, and blocks the thread if they are busy. A statement
-/// that must not block is aborted instead: it then waits for the locks in `wait_mode` outside the
-/// executor, and is restarted.
+/// Takes locks while the executor is running, and blocks the thread if they are busy. If the
+/// statement is not allowed to block its thread, its execution is aborted instead. It then waits
+/// outside the executor until it gets the locks in the mode `wait_mode`, and is restarted.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],

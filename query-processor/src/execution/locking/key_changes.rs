@@ -18,9 +18,9 @@ use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::published_by;
 use crate::services::staged::blocks::BlockReader;
 
-/// The key that a transaction locks to record that it has changed primary keys in `table`. It uses
-/// index number zero, which no index has. The extra byte distinguishes it from the key of LOCK
-/// TABLE.
+/// The key that a transaction locks to record that it has changed primary keys in `table`. It is
+/// the table's key prefix with index number zero, which no index has, plus one byte that
+/// distinguishes it from the key that LOCK TABLE locks.
 fn marker_key(table: TableId) -> Bytes {
     [&prefix(table, 0)[..], &[1]].concat().into()
 }
@@ -39,8 +39,9 @@ pub(super) fn tables(
     lock_log::visit::<ReadError>(&**storage, interval, |tau, _, lock| {
         let Lock::Key(lock) = lock else { return Ok(()) };
         tables.extend(table_of(&lock.key).filter(|table| lock.key == marker_key(*table)));
-        // A large transaction's locks are not in the lock log, but in the blocks in which its
-        // writes were staged. Look for the marker keys there.
+        // A transaction that changes primary keys locks a marker key of the table. The locks of a
+        // large transaction are not recorded in `lock_log`, but in the blocks in which its writes
+        // were staged, so look for the marker keys there.
         if let Some(large) = published_by(storage, &lock, tau)? {
             let mut blocks = BlockReader::new(storage, &large, tau);
             for table in &large.tables {

@@ -33,8 +33,8 @@ use crate::transaction::Transaction;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
-/// The conflict class with which COMMIT checks a key that was locked in `mode`. The check covers
-/// the commits since the lock was taken.
+/// The conflict class, which determines the concurrent writes that conflict, for a key that was
+/// locked in `mode`. COMMIT checks the key against the commits made since the lock was taken.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -53,8 +53,8 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-/// The subset of `keys` that other transactions can also access, and that therefore need a lock.
-/// Empty in a read-only transaction, because the caller is about to reject its write or row lock.
+/// The subset of `keys` that other transactions can also access, and that therefore need a lock. It
+/// is empty in a read-only transaction, where the caller will reject the write or row lock anyway.
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
@@ -71,7 +71,8 @@ fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -
     keys
 }
 
-/// The changes to locked keys since the statement's snapshot that conflict with `mode`.
+/// Those of the newly locked `keys` that another transaction has changed since the statement's
+/// snapshot, in a way that conflicts with the lock mode `mode`.
 fn changed_keys(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -81,9 +82,9 @@ fn changed_keys(
     let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
         (true, _) => transaction.tau_start(),
         (false, true) => transaction.locks.horizon(),
-        // Most optimistic writers take no lock, so their commits may be later than
-        // `locks.horizon()`, which covers only the earlier lock holders. Check up to the latest
-        // readable timestamp as well.
+        // Optimistic mode. `locks.horizon()` is a timestamp that covers the commits of the locks'
+        // earlier holders. But most optimistic writers take no lock, so their commits may be later.
+        // Therefore also check up to the latest readable timestamp.
         (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
     };
     if keys.is_empty() || latest <= environment.snapshot() {
@@ -119,9 +120,9 @@ impl Locks for StatementEnvironment {
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
         let (keys, transaction) =
             (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
-        // Under READ COMMITTED, spill the recorded timestamps of locked keys to disk if they have
-        // grown large. This is needed here too, because a statement that will be restarted locks
-        // its rows without writing them.
+        // Under READ COMMITTED, the transaction records a timestamp for each locked key. Spill
+        // these records to disk if they have grown large. Doing so only on writes is not enough,
+        // because a statement that will be restarted locks its rows without writing them.
         transaction.spill_timestamps(self.spill_directory())?;
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
@@ -243,9 +244,10 @@ impl Locks for StatementEnvironment {
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
-            // Nodes of release 0.2.0 change primary keys without locking the table's marker key.
-            // Use the cluster version from the start of the transaction, because the upgrade may
-            // have been finalized while the statement waited.
+            // A transaction that changes primary keys announces this by locking a marker key of the
+            // table, but nodes of release 0.2.0 do not. To tell whether such nodes may exist, use
+            // the cluster version from the start of the transaction, because the upgrade may have
+            // been finalized while the statement waited.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

@@ -1,4 +1,4 @@
-//! Table locks of locking transactions.
+//! Takes the table locks of transactions that run in locking mode.
 
 use bytes::Bytes;
 use catalog::databases::key_in;
@@ -38,7 +38,8 @@ pub fn table_mode(mode: LockMode) -> Mode {
     }
 }
 
-/// Whether other sessions can conflict with a lock on the relation.
+/// Whether the relation needs table locks. Temporary tables, virtual relations and sequences do
+/// not, because no other session's lock can conflict.
 pub fn is_lockable(relation: &Relation) -> bool {
     !relation.is_temporary() && !relation.is_virtual() && relation.sequence.is_none()
 }
@@ -132,12 +133,13 @@ fn changed_descriptors(
     Ok(changed.iter().map(|one| keys[one.position].clone()).collect())
 }
 
-/// Whether the relation was redefined after `known_at` in a way that matters to a statement that
-/// locks it in `mode`.
+/// Whether the relation was redefined after the timestamp `known_at` in a way that matters to a
+/// statement that locks it in `mode`.
 ///
-/// For a query or DML statement, changes by VALIDATE CONSTRAINT and COMMENT are ignored: its lock
-/// does not block those commands, and it cannot always load a newer catalog. For DDL every change
-/// counts, because the DDL would otherwise overwrite the change with the old descriptor.
+/// For a query or DML statement, changes by VALIDATE CONSTRAINT and COMMENT are ignored: the
+/// statement's lock does not block those commands, and the statement cannot always load a newer
+/// catalog. For DDL every change counts, because the DDL would otherwise overwrite the change with
+/// the old descriptor.
 fn is_redefined(
     services: &Services,
     catalog: &Catalog,

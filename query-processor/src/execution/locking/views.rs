@@ -8,15 +8,16 @@ use types::{Oid, SqlError, sqlstate};
 
 use crate::services::Services;
 
-/// The relation that a lock belongs to. A row lock in another database is shown with its
-/// storage table id.
+/// The OID of the relation that a lock belongs to, for `pg_locks`. For a row lock in another
+/// database, it is the id under which the table is stored.
 fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
     let Some(table) = table_of(&entry.key) else { return 0 };
     let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
     stored.map_or(table.0, |relation| relation.oid)
 }
 
-/// All table locks, and the row locks that are waited for.
+/// The row and table locks for `pg_locks`: all table locks, but only those row locks that a session
+/// is waiting for.
 pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock> {
     let entries = services.block_on(services.locks.list(true));
     // A strong table lock must be granted by every node. Until all nodes have granted it,

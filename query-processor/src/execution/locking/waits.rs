@@ -22,20 +22,22 @@ use crate::statistics::activity::LiveSession;
 use crate::transaction::Transaction;
 use crate::transaction::held_locks::BATCH_KEYS;
 
-/// A writer leaves a hot-key queue after one holder has kept the permit for this long.
+/// Writers of a frequently written (hot) key queue for a permit to write it. A writer stops waiting
+/// once a single holder has kept the permit for this long.
 const STALLED_HOLDER: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Waiters in overlapping deadlock cycles may each choose a different victim, so that none of them
-/// aborts. After finding a cycle this many times in a row, a waiter aborts itself or moves ahead in
-/// the lock's queue.
+/// Sessions in overlapping deadlock cycles may each expect a different session to abort, so that
+/// none does. After finding a cycle this many times in a row, a waiting session acts itself: it
+/// aborts, or moves ahead in the lock's queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
-/// A session that waits for a table lock checks for deadlocks at least this often. To resolve a
-/// deadlock of another session with a shorter `deadlock_timeout`, this session may have to move
-/// ahead in the lock's queue.
+/// A session that waits for a table lock checks for deadlocks at least this often, even if its own
+/// `deadlock_timeout` is longer. Another session's deadlock may be resolvable only by this session
+/// moving ahead in the lock's queue.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The limit, per core, on threads blocked in a lock wait. It leaves threads for the lock holders.
+/// The maximum number of threads per core that may be blocked waiting for a lock. The limit keeps
+/// threads available for the statements that hold the locks.
 const WAITING_THREADS_PER_CORE: usize = 192;
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
@@ -102,7 +104,7 @@ pub(super) fn lock_handle(environment: &StatementEnvironment) -> &Arc<Handle> {
     handle
 }
 
-/// Runs a lock request from a statement's thread.
+/// Blocks the statement's thread until the lock request completes.
 pub(super) fn block_on_lock<T>(
     services: &Services,
     request: impl Future<Output = SqlResult<T>>,
@@ -135,8 +137,8 @@ pub async fn acquire_locks(
             outcome = Outcome::NoRoom;
             break;
         }
-        // First try all leaders at once without waiting. If a key is busy, lock in order to
-        // avoid deadlocks.
+        // First ask the leaders of all the keys' shards at once, without waiting. If any key is
+        // busy, lock the keys in order, to avoid deadlocks.
         let tries_all = missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
         outcome = match tries_all && environment.services.node.others_commit() {
             true => request_locks(environment, &missing, mode, Wait::No).await?,
@@ -261,9 +263,10 @@ async fn wait_for_grant(
                 continue;
             }
             Status::Queued(..) if grant.granted == 0 => {
-                // The holder of the requested lock may in turn be waiting at COMMIT for this
-                // transaction's DDL lease. Skip the lease's next renewal, so that it expires if
-                // both transactions keep waiting.
+                // This transaction's DDL may hold a lease that delays the commits of other writers
+                // of a table. The holder of the requested lock may be one of those writers, which
+                // would be a deadlock. So skip the lease's next renewal: it then expires if both
+                // transactions keep waiting.
                 environment.transaction.tables.lease().inspect(|lease| lease.note_wait());
                 if Instant::now() >= waiting.next_check {
                     check_for_deadlock(environment, request, waiting).await?;
@@ -308,7 +311,8 @@ async fn check_for_deadlock(
     };
     let entries = services.locks.list(false).await;
     let verdict = check(&entries);
-    // Nodes reply at different times, so a cycle counts only if a second listing shows the same
+    // Nodes report their locks at different times, so a cycle of waits may never have existed at
+    // one instant. It counts as a deadlock only if a second listing of the locks shows the same
     // waits.
     let is_confirmed = async |cycle: &[i32]| {
         let again = services.locks.list(false).await;
@@ -340,8 +344,9 @@ async fn check_for_deadlock(
     Ok(())
 }
 
-/// Waits in the hot-key queues of `keys`, then moves the snapshot past the commits of the writers
-/// that were ahead. The transaction must not have read anything yet.
+/// Writers of a frequently written (hot) key queue for a permit. This waits for the permits of
+/// `keys`, then advances the transaction's snapshot to include the commits of the writers that were
+/// ahead in the queues. The transaction must not have read anything yet.
 pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -357,8 +362,9 @@ pub async fn refresh_with_permits(
     Ok(())
 }
 
-/// Makes an optimistic transaction wait in the hot-key queue of `key`, unless the wait would be
-/// long or would deadlock. Returns whether the transaction got the key's row lock (the *permit*).
+/// Makes an optimistic transaction queue behind the other writers of `key`, a frequently written
+/// (hot) key, unless the wait would be long or would deadlock. Returns whether the transaction got
+/// the key's row lock (the *permit*).
 pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> SqlResult<bool> {
     let mut request =
         new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);

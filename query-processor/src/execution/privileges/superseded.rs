@@ -1,5 +1,5 @@
-//! Prevents current privileges from giving access to definitions that were replaced after the
-//! snapshot.
+//! Prevents current privileges from giving access to *superseded* definitions: those that a
+//! snapshot sees, but that have since been replaced.
 //!
 //! A grant on a view or a function covers its current definition. An older definition of it, of
 //! anything that it uses, or of a policy may reveal more.
@@ -41,8 +41,8 @@ pub(super) fn check_superseded(
     let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
     for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
         // The plan does not record whether the statement calls the function directly or through a
-        // stored definition, such as a view. Assume the latter if any relation evaluates stored
-        // expressions.
+        // stored definition, such as a view. Assume an indirect call, which needs the stricter
+        // check, if reading any of the statement's relations evaluates stored expressions.
         if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
             check_superseded_routine(environment, routine, view_owners())?;
         }
@@ -50,8 +50,9 @@ pub(super) fn check_superseded(
     Ok(())
 }
 
-/// Checks that the session may run a function whose definition was replaced after the snapshot. A
-/// direct call with the caller's rights is exempt, since the client could run the body itself.
+/// Checks that the session may run the old definition of a function that was replaced after the
+/// snapshot. No check is needed if the client calls the function directly and it runs with the
+/// caller's privileges, because the client could run the body itself.
 pub fn check_superseded_call(
     environment: &StatementEnvironment,
     routine: &Routine,
@@ -91,7 +92,7 @@ fn require_no_gain(
 ) -> SqlResult<()> {
     let user = environment.session.current_user().0;
     let mut roles = owners.chain([environment.session.login(), user, environment.role.oid()]);
-    // A superuser is exempt, because it can read everything anyway.
+    // Skip the check for a superuser, who could read everything even without the new privileges.
     match !is_superuser(&environment.catalog, user)
         && roles.any(|role| environment.catalog.has_gained_access(role))
     {

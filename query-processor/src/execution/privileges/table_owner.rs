@@ -13,8 +13,9 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::transaction::Transaction;
 
-/// Runs `work` as the relation's owner, as a security-restricted operation if that is another role:
-/// changes of settings are undone, and temporary objects and deferred triggers are errors.
+/// Runs `work` as the relation's owner. If that is not the current role, this is what PostgreSQL
+/// calls a security-restricted operation: changes of settings are undone afterwards, and temporary
+/// objects and deferred triggers are errors.
 pub fn as_owner<T>(
     environment: &Arc<StatementEnvironment>,
     relation: &Relation,

@@ -13,7 +13,7 @@ const TRIGGER_PROTOCOL_VIOLATED: &str = "39P01";
 /// The OID of the function `to_tsvector(regconfig, text)`.
 const TO_TSVECTOR: Oid = 3_745;
 
-/// Returns the row to store; `None` skips it.
+/// Runs a built-in trigger function. Returns the row to store, or `None` to skip the row.
 pub fn run(
     environment: &StatementEnvironment,
     function: &FunctionDef,
@@ -65,7 +65,8 @@ pub fn run(
     Ok(Some(row))
 }
 
-/// The position of a column that must have one of these types.
+/// The index in the row of the column `name` of the trigger's table. Fails if the column does not
+/// exist, or if its type is not one of `types`.
 fn position(
     environment: &StatementEnvironment,
     firing: &Firing<'_>,

@@ -14,8 +14,8 @@ use crate::execution::expressions;
 use crate::execution::routines::statements::Call;
 
 impl Call {
-    /// Uses the assignment cast if there is one, and the text form otherwise. Rows are converted
-    /// field by field.
+    /// Converts `value` from the type `from` to `to`, with the assignment cast if there is one, and
+    /// otherwise through its text form. Rows are converted field by field.
     pub(super) fn convert(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {
         limits::check();
         if from == to.oid && to.modifier == -1

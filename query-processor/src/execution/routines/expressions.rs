@@ -17,8 +17,8 @@ const ARRAY_APPEND: Oid = 378;
 #[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
-    /// Whether the expression is an `array_append` call of which only the appended element is
-    /// evaluated.
+    /// Whether the expression is a call of `array_append` and evaluating it should return only the
+    /// element to append, not the whole array.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
     settings_epoch: u64,

@@ -97,8 +97,8 @@ fn execute(
     if declared.volatility != 'v' {
         inner.inherit_view(environment);
     }
-    // Whether the caller expects separate fields: from a column definition list, or from the OUT
-    // parameters of a function in FROM.
+    // Whether the caller expects the result as separate columns. It does if the call has a column
+    // definition list, or is a call in FROM of a function with OUT parameters.
     let wants_fields = match called.columns {
         [] => false,
         [only] => only.oid != routine.result,

@@ -19,15 +19,16 @@ use crate::transaction::Transaction;
 /// How often a waiting function checks for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The catalog and transaction that apply after a function's utility statement.
+/// The session's catalog and transaction after a function has run a utility statement, such as DDL
+/// or COMMIT.
 #[derive(Clone)]
 pub struct FunctionChange {
     pub catalog: Arc<Catalog>,
     /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// How many key prefixes of dropped tables and indexes the transaction block had recorded after
-    /// the function's statement.
+    /// The length, after the function's statement, of the transaction block's list of dropped
+    /// tables and indexes (kept as key prefixes).
     pub drops: usize,
 }
 
@@ -38,7 +39,8 @@ pub enum Operation {
         text: Arc<str>,
         role: (Oid, Arc<str>),
     },
-    /// Opens a cursor over rows that were read at the given snapshot.
+    /// Opens a cursor over rows that the function has already read. The timestamp is the snapshot
+    /// at which it read them.
     Open(procedures::NewCursor, protocol::Timestamp),
     Fetch {
         cursor: String,
@@ -48,10 +50,11 @@ pub enum Operation {
     Close {
         cursor: String,
     },
-    /// Reloads the catalog, because the function has taken a lock after another transaction
-    /// committed DDL.
+    /// Reloads the catalog. The function has acquired a lock, and must see the DDL that another
+    /// transaction committed before that.
     CatchUp,
-    /// Refreshes privileges, which another transaction may have changed.
+    /// Refreshes the privileges that the running function sees, because another transaction may
+    /// have changed them.
     FollowAccess,
     /// Restores an earlier catalog, to undo DDL when a PL/pgSQL exception handler catches an error.
     Restore {
@@ -72,14 +75,15 @@ pub fn channel() -> (Requester, Requests) {
     mpsc::channel(1)
 }
 
-/// Sends a request and blocks the function's thread until the reply. For OPEN, the only column of
-/// the reply is named after the cursor.
+/// Sends a request to the session, and blocks the function's thread until the reply arrives. The
+/// reply to opening a cursor has one column, whose name is the cursor's name.
 pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
     let session_ended = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
-    // Waiting for the reply on the session's own task would deadlock. A function runs there only if
-    // the planner did not see the call, as with a domain's CHECK when an array is parsed from text.
+    // Fail if the function is running on the session's own task, where waiting for the session's
+    // reply would deadlock. That happens only if the planner did not see the call, for example when
+    // parsing an array from text evaluates a domain's CHECK.
     if crate::governor::is_in_session_task() {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,

@@ -59,7 +59,8 @@ pub struct Call {
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
-    /// Whether the statements come from a definition whose names were resolved at DDL time.
+    /// Whether the statements come from a stored definition, whose names were already resolved when
+    /// the definition was created.
     is_stored: bool,
     /// The statement that called the function. It is suspended when the function first starts a
     /// statement of its own.
@@ -189,7 +190,8 @@ impl Call {
             }
             key.extend(variable.qualifiers.iter().map(String::as_str));
         }
-        // This clears the plan cache if the catalog or a setting has changed.
+        // Get the environment before the cache lookup, because that call clears the plan cache if
+        // the catalog or a setting has changed.
         let environment = self.environment();
         let known = self.plans.lock().get(&key).cloned();
         if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
@@ -300,8 +302,9 @@ impl Call {
                 escaped = with_escapes(&self.environment().session, sql);
                 (Source::Text(&escaped), &*escaped)
             }
-            // The SQL text is needed only for utility statements and multi-statement scripts, and a
-            // bound definition contains neither.
+            // A function body that was resolved at CREATE FUNCTION needs no SQL text. The text is
+            // used only for utility statements and for strings of several statements, and such a
+            // body has neither.
             Source::Bound { .. } => (source, ""),
         };
         let plan = match self.plan(source, variables)? {
@@ -580,8 +583,8 @@ impl Host for Call {
     fn mark(&self) -> procedures::Mark {
         let environment = self.environment();
         // Set a savepoint for an exception handler. Even a non-volatile function needs one, because
-        // it may call functions that write. It must not begin a new statement though, since it has
-        // to see the same rows as its caller.
+        // it may call functions that write. But only a volatile function begins a new statement
+        // here; any other must keep seeing the same rows as its caller.
         if self.volatile {
             self.begin_statement();
         } else {
@@ -631,8 +634,8 @@ impl Host for Call {
     }
 }
 
-/// Runs a query that a built-in function received as text, with the same view as the calling
-/// statement.
+/// Runs a query that a built-in function received as text. The query sees the same rows as the
+/// calling statement.
 pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);

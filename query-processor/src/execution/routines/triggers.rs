@@ -14,8 +14,8 @@ use crate::execution::routines::compiled::{Body, compiled_routine};
 use crate::execution::routines::statements::{Call, Source, refused};
 use crate::execution::routines::{SettingOverrides, with_stack};
 
-/// The first of the two OIDs given to a trigger's transition tables. They are the two highest OIDs,
-/// which no relation has.
+/// A trigger's OLD TABLE and NEW TABLE get this OID and the next. These are the two highest OIDs,
+/// which no real relation has.
 const FIRST_TRANSITION: Oid = Oid::MAX - 1;
 
 /// A statement's old or new rows, which a trigger function reads under the name given in

@@ -1,4 +1,5 @@
-//! Utility statements in functions. Most of them are passed on to the session.
+//! Runs utility statements, such as DDL and SET, inside functions. Most of them are passed on to
+//! the session.
 
 use std::sync::Arc;
 
@@ -48,8 +49,9 @@ impl Call {
             {
                 restricted(&format!("set parameter \"{}\"", set.name))
             }
-            // Reject DECLARE in code that runs as its owner. The cursor's query would run later,
-            // with the privileges of the role that fetches from it.
+            // Reject DECLARE in code that runs with its owner's privileges, such as a SECURITY
+            // DEFINER function. The cursor's query would run later, with the privileges of the role
+            // that fetches from it.
             Statement::Declare(_) if environment.role.is_fixed() => restricted("declare a cursor"),
             Statement::Do(block)
                 if block.language.as_deref().is_none_or(|name| name == "plpgsql") =>

@@ -1,5 +1,6 @@
-//! Fills a new index through the [bulk path](crate::execution::bulk_load), as long as its table is
-//! not written.
+//! Fills a new index by sorting its entries and committing them in large batches (the [bulk
+//! path](crate::execution::bulk_load)). This works only while no other transaction writes to the
+//! table.
 //!
 //! The entries are computed from one snapshot. Each commit checks that the table has not changed
 //! since the previous commit, so every entry is correct when it is committed, and writers maintain
@@ -25,7 +26,8 @@ use crate::services::Services;
 use crate::services::commit::acknowledgement::Acknowledgement;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// How often the scan commits its progress. That commit also detects a change to the table.
+/// How often the scan of the table commits the job's progress. Such a commit fails with a conflict
+/// if the table has been written in the meantime.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A chain of commits, each of which uses the previous commit's timestamp as its snapshot.
@@ -80,8 +82,9 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         // inserts the same key, and whose snapshot lacks the entry, then conflicts.
         let class = index.unique.then_some(ConflictClass::Exclusive);
         writes.iter_mut().for_each(|write| write.class = class);
-        // Count each written entry as half a row, since the scan was the other half. The progress
-        // must keep advancing, because other nodes take over a job whose record stops changing.
+        // Count each written entry as half a row of progress; scanning the row counted as the other
+        // half. The progress must keep advancing, because other nodes take over a job whose record
+        // stops changing.
         chain.job.rows += writes.len().div_ceil(2) as u64;
         let submitted = chain.submit(writes)?;
         writes = batches.next()?;

@@ -1,8 +1,8 @@
-//! Derives DDL from the descriptors before and after a commit. The journals do not hold the
-//! statements.
+//! Reconstructs the DDL of a lost commit from the catalog descriptors before and after it, because
+//! the journals do not hold the SQL statements.
 //!
-//! Each new descriptor is compared with the result of the derived statements. If they differ, the
-//! script fails at that transaction.
+//! Each new descriptor is compared with the descriptor that the reconstructed statements would
+//! produce. If they differ, the replay script fails at that transaction.
 
 mod columns;
 mod relations;
@@ -38,7 +38,8 @@ enum Step {
     DropRoutine,
     DropType,
     DropSchema,
-    /// The three `Vacate` steps free names that the commit gives to other objects.
+    /// The three `Vacate` steps rename objects to temporary names, to free names that the commit
+    /// gives to other objects.
     VacatePart,
     VacateRelation,
     VacateSchema,
@@ -51,7 +52,8 @@ enum Step {
     CreateRoutine,
     CreateTable,
     AlterColumn,
-    /// The first step that runs after the row changes.
+    /// The first phase that is replayed after the transaction's row changes. The phases above it
+    /// are replayed before them.
     Constrain,
     ForeignKey,
     CreateView,
@@ -81,13 +83,16 @@ struct Planner<'a> {
     /// Whether renamed objects first get temporary names, as they must when the commit swaps two
     /// names.
     reuses_names: bool,
-    /// Whether the commit is known to have run TRUNCATE on the object whose DDL is being generated.
+    /// Whether the commit being described is known to have truncated the table for which DDL is
+    /// currently generated.
     is_truncated: bool,
-    /// Whether the DDL emitted so far reproduces the object being processed exactly.
+    /// Whether the DDL emitted so far recreates the current object exactly as the commit defined
+    /// it.
     is_exact: bool,
 }
 
-/// The object's kind and name. `None` for the kinds that are reported by OID.
+/// The object's kind and name, such as `schema public`. `None` for the kinds of object that the
+/// description identifies only by OID.
 fn name_of(object: &Descriptor) -> Option<String> {
     Some(match object {
         Descriptor::Database(database) => format!("database {}", database.name),
@@ -104,7 +109,8 @@ fn relation_of(object: &Option<Descriptor>) -> Option<&Relation> {
     if let Some(Descriptor::Relation(relation)) = object { Some(relation) } else { None }
 }
 
-/// The new storage id of a table that the change creates, truncates or rewrites.
+/// If the change creates, truncates or rewrites a table, returns the new id under which the table's
+/// rows are stored.
 pub fn new_table(change: &Redefinition) -> Option<TableId> {
     let has_rows = |relation: &&Relation| {
         matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
@@ -243,8 +249,9 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The object is in another database, and this commit also changes a database's
-            // descriptor. That change already stops the replay, so record no second reason.
+            // The object is in another database, so its DDL cannot be replayed. But this commit
+            // also changes a database itself, which already makes the replay fail, so do not add a
+            // second reason.
             continue;
         }
         if !planner.is_exact {
@@ -262,9 +269,9 @@ pub fn plan<'a>(
 
 impl<'a> Planner<'a> {
     fn add(&mut self, step: Step, statement: String) {
-        // psql would take the bound in an array slice such as `a[1:"PORT"]` for one of its
-        // variables. It leaves string constants alone, so wrap such a statement in one, and run it
-        // with EXECUTE.
+        // psql would treat `:"PORT"` in an array slice such as `a[1:"PORT"]` as a reference to a
+        // psql variable. It does not substitute inside string constants, so wrap such a statement
+        // in a string and run it with EXECUTE.
         let has_bound = statement.contains(":\"") || statement.contains(":'");
         let statement = match has_bound && statement.contains('[') && !statement.starts_with("DO ")
         {
@@ -363,8 +370,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Emits GRANT and REVOKE for the difference. `column` is empty, or a name in parentheses.
-    /// `owners` is the old owner and the new owner, who inherits the old owner's ACL entries.
+    /// Emits the GRANT and REVOKE statements that turn the privileges `before` into `after`.
+    /// `column` is empty, or a column name in parentheses. `owners` is the old owner and the new
+    /// owner, who inherits the old owner's ACL entries.
     fn grants(
         &mut self,
         (object, column): (&str, &str),
@@ -396,16 +404,17 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Emits a REVOKE of everything that ALTER DEFAULT PRIVILEGES could grant on a new object. The
-    /// actual defaults depend on the role that runs the script, which is unknown. `kind` is the
-    /// object type in `pg_default_acl`. Must precede the object's [`Planner::grants`].
+    /// Emits a REVOKE of everything that ALTER DEFAULT PRIVILEGES could grant on a new object. It
+    /// covers the defaults of all roles, because the role that will run the script is unknown.
+    /// `kind` is the object type as in `pg_default_acl`. Call this before [`Planner::grants`] for
+    /// the same object.
     fn revoke_defaults(&mut self, kind: char, object: &str, owner: Oid) {
         let new = self.new;
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
         let grants = defaults.filter(|one| one.kind == kind).flat_map(|one| &one.grants);
         let mut grantees: BTreeSet<Oid> = grants.map(|grant| grant.grantee).collect();
-        // The owner, and PUBLIC for a function, have their privileges regardless of default
-        // privileges.
+        // Do not revoke from the owner, nor from PUBLIC on a function: they get their privileges
+        // even without ALTER DEFAULT PRIVILEGES.
         grantees.retain(|&role| role != owner && (kind, role) != ('f', 0));
         if !grantees.is_empty() {
             let roles = list(grantees.into_iter().map(|role| new.role(role)));
@@ -466,7 +475,8 @@ impl<'a> Planner<'a> {
             (&before.name, before.schema, &before.grants)
                 == (&after.name, after.schema, &after.grants),
         );
-        // In reverse order, so that the label named by BEFORE already exists.
+        // Process the labels from last to first, so that the label named in `ADD VALUE ... BEFORE`
+        // already exists.
         for (position, (label, place)) in new.iter().enumerate().rev() {
             let change = match (old.iter().find(|one| one.1 == *place), new.get(position + 1)) {
                 (Some((known, _)), _) if known == label => continue,

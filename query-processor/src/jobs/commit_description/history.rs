@@ -1,5 +1,5 @@
-//! Reconstructs the catalogs of all databases at each commit that a failover lost, starting from
-//! the fork.
+//! Reconstructs the catalogs of all databases as of each commit that a failover lost. It starts
+//! from the *fork*, the last timestamp that the new primary received.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Redefinition {
     pub database: Oid,
     pub before: Option<Descriptor>,
     pub after: Option<Descriptor>,
-    /// Whether the previous descriptor is known. If not, `before` is meaningless.
+    /// Whether the descriptor's value before this commit is known. If not, `before` is meaningless.
     pub is_known: bool,
     /// Whether the commit ran TRUNCATE on the relation. `None` before cluster version 3, when
     /// commits did not record this.
@@ -35,13 +35,14 @@ pub struct Redefinition {
 pub struct History {
     rows: BTreeMap<Bytes, Bytes>,
     pub catalogs: Catalogs,
-    /// For each descriptor that a lost commit writes, its encoded value at the fork, before any
-    /// lost commit.
+    /// For each descriptor that a commit lost in the failover writes, the encoded value that it had
+    /// before the first lost commit.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// The keys of the descriptors whose value is unknown at the current point in the lost commits.
-    /// The value that a later commit writes stands in for each.
+    /// The keys of the descriptors whose value is unknown at the lost commit that is being
+    /// described. For each of them, the value that a later commit writes is used instead.
     unknown: HashSet<Bytes>,
-    /// The storage ids of the tables that are defined by the commits lost in the failover.
+    /// The ids under which the rows are stored of the tables that the commits lost in the failover
+    /// define.
     defined_tables: HashSet<TableId>,
 }
 
@@ -61,7 +62,7 @@ impl History {
         }
         for DecidedWrite { key, value } in descriptor_writes(commit) {
             if !self.at_fork.contains_key(key) {
-                // Copied, so that the key does not keep the journal's whole buffer alive.
+                // Copy the key, so that it does not keep the journal's whole buffer in memory.
                 let key = Bytes::copy_from_slice(key);
                 self.at_fork.insert(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
                 self.unknown.insert(key);
@@ -73,9 +74,9 @@ impl History {
         }
     }
 
-    /// Loads the catalogs as they were at the fork. If storage still has that snapshot
-    /// (`is_retained`), they are read from it. Otherwise they are derived by undoing the lost
-    /// commits.
+    /// Loads the catalogs as they were at `fork`, the last timestamp that the new primary received.
+    /// If storage still has that snapshot (`is_retained`), they are read from it. Otherwise they
+    /// are derived by undoing the lost commits.
     pub fn rewind(
         &mut self,
         services: &Services,
@@ -158,8 +159,8 @@ impl History {
         Ok(changes)
     }
 
-    /// Whether all descriptors are known at the current point in the lost commits, so that none had
-    /// to be guessed.
+    /// Whether every descriptor is known as of the lost commit that is being described, so that
+    /// none had to be guessed.
     pub fn is_exact(&self) -> bool {
         self.unknown.is_empty()
     }

@@ -16,17 +16,18 @@ use types::SqlResult;
 use super::spool::{Extent, Spool};
 use crate::services::Services;
 
-/// The maximum number of row versions that `OldRows::remembered` tracks.
+/// The maximum number of rows of tables without a primary key whose latest version is remembered in
+/// `OldRows::remembered`.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// The most by which the time in a generated row id can be ahead of the row's commit timestamp. A
-/// row id starts with a reading of its node's clock.
+/// The row id of a table without a primary key starts with a reading of the generating node's
+/// clock. This is the most by which that time can be ahead of the row's commit timestamp.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
     Absent,
     Known(Bytes),
-    /// The old row's values are unknown. If the row existed, the new primary stores it under the
-    /// same key.
+    /// The old row's values are unknown, but the replay can find the row by its key: if it existed,
+    /// the new primary stores it under the same key.
     UnderSameKey,
     Unknown,
 }
@@ -34,12 +35,12 @@ pub enum OldRow {
 pub struct OldRows {
     services: Arc<Services>,
     fork: Timestamp,
-    /// Set if storage still has all row versions since the fork. The pin keeps them from being
-    /// garbage-collected.
+    /// Set if storage still has all row versions since the *fork*, the last timestamp that the new
+    /// primary received. The pin keeps them from being garbage-collected.
     pin: Option<SnapshotPin>,
-    /// For each row of a table without a primary key, the last version that the lost commits wrote.
-    /// The replay gives such rows new keys, so it must find them by their values. Used only if
-    /// storage no longer has the old versions (`pin` is `None`).
+    /// For each row of a table without a primary key, the last version that the commits lost in the
+    /// failover wrote. The replay script stores such rows under new keys, so it must find them by
+    /// their values. Used only if storage no longer has the old versions (`pin` is `None`).
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
@@ -76,7 +77,8 @@ impl OldRows {
         })
     }
 
-    /// Records a write to a table without a primary key.
+    /// Remembers the row that a lost commit wrote to a table without a primary key, so that a later
+    /// change of that row can identify it by its values.
     pub fn written(&mut self, key: &[u8], row: Option<&[u8]>) -> SqlResult<()> {
         self.remembered.remove(key);
         let Some(row) = row.filter(|_| !self.storage_has_fork()) else { return Ok(()) };
@@ -88,7 +90,8 @@ impl OldRows {
         Ok(())
     }
 
-    /// Records a delta to the row `old` of a table without a primary key.
+    /// Applies a delta (an increment of a `merge = delta` column) to the row `old` of a table
+    /// without a primary key, and remembers the resulting row.
     pub fn incremented(&mut self, key: &[u8], old: &[u8], deltas: &[Delta]) -> SqlResult<()> {
         let row = add_to_columns(old, deltas.iter().map(|delta| (delta.column, delta.amount)))?;
         self.written(key, Some(&row[..]))

@@ -1,4 +1,4 @@
-//! Names, values and definitions of one catalog as text.
+//! Formats the names, values and definitions of one catalog as text, for describing lost commits.
 
 use std::sync::Arc;
 
@@ -117,8 +117,8 @@ impl Printer {
             .collect()
     }
 
-    /// The primary key's columns. They are taken from `row` if given, because key encoding may
-    /// normalize a value.
+    /// The names and values of a row's primary key columns. The values are taken from `row` if it
+    /// is given, rather than decoded from `key`, because key encoding may normalize a value.
     pub fn key<'r>(
         &self,
         relation: &'r Relation,

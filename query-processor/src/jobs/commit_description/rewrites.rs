@@ -1,6 +1,6 @@
-//! Guards the replay of a table rewrite. The rewrite's expressions are unknown, so the replay
-//! replaces all rows of the table. The guards make it fail if that would discard changes made on
-//! the new primary.
+//! Safety checks for the script that replays a table rewrite lost in a failover. The rewrite's
+//! expressions are unknown, so the script replaces all rows of the table. These checks make it fail
+//! if that would discard changes made on the new primary.
 
 use std::sync::Arc;
 
@@ -41,14 +41,16 @@ pub fn each_row(
     Ok(())
 }
 
-/// A query for the number of rows and the sum of the hashes of these columns, as text.
+/// A query that returns a fingerprint of `table` as text: its number of rows, and the sum over all
+/// rows of a hash of `columns`.
 fn digest_query<'c>(table: &str, columns: impl Iterator<Item = &'c Column>) -> String {
     let image = image_expression(columns);
     let hash = format!("('x' || pg_catalog.left(pg_catalog.md5({image}), 8))::bit(32)::bigint");
     format!("(SELECT count(*) || ' ' || coalesce(sum({hash}), 0) FROM ONLY {table} t)")
 }
 
-/// Statements that fail unless the table has exactly the rows that the commit at `tau` rewrote.
+/// Builds SQL for the replay script that fails unless the table has exactly the rows that it had
+/// just before the lost commit at `tau` rewrote it.
 pub fn check_rows(
     services: &Services,
     (printer, table): (&Printer, &Arc<Relation>),
@@ -77,14 +79,14 @@ fn key_columns(table: &Relation) -> Vec<&Column> {
     columns.collect()
 }
 
-/// Builds the SQL that keeps the replay of a table rewrite from discarding changes made on the new
-/// primary, for the case that the table's old rows are no longer known. Returns statements to run
-/// before the rows are replaced, and statements to run afterwards that fail if a key or a value has
-/// changed. If the table has no primary key, or the key's columns or types change, the key check
-/// compares only row counts.
+/// A lost table rewrite is replayed by replacing all of the table's rows. This builds the SQL that
+/// keeps the replay from discarding changes made on the new primary, for the case that the table's
+/// old rows are no longer known. Returns statements to run before the rows are replaced, and
+/// statements to run afterwards that fail if a key or a value has changed. If the table has no
+/// primary key, or the key's columns or types change, the key check compares only row counts.
 ///
 /// A changed value comes either from the rewrite itself or from a write on the new primary. Only
-/// the operator can tell which, so `replay.overwrite` disables the value check.
+/// the operator can tell which, so the setting `replay.overwrite` disables the value check.
 pub fn check_unchanged(
     (old, before): (&Printer, &Relation),
     (new, after): (&Printer, &Relation),

@@ -1,8 +1,8 @@
-//! Writes the psql script that replays the lost commits.
+//! Writes the psql script that replays the commits that a failover lost.
 //!
-//! Each transaction first deletes the old versions of all its rows and then inserts the new ones,
-//! so unique values may move between rows in any order. Foreign keys and triggers are off, because
-//! the commit already holds their effects.
+//! Each transaction of the script first deletes the old versions of all its rows and then inserts
+//! the new ones, so unique values may move between rows in any order. Foreign keys and triggers are
+//! disabled, because the lost commit already contains their effects.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -21,14 +21,15 @@ pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then 
 const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
     SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
     SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off;";
-/// The limits on the rows and bytes of one statement.
+/// The maximum number of rows, and of bytes, in one statement of the replay script.
 const STATEMENT_ROWS: usize = 500;
 const STATEMENT_BYTES: usize = 1 << 20;
 
 /// How a statement identifies one row.
 pub enum Target<'a> {
     Key(&'a Fields<'a>),
-    /// Identifies the row by its column values; any row with these values will do.
+    /// Identifies the row by the values of its columns. If several rows have these values, the
+    /// statement may change any one of them.
     Values(&'a Fields<'a>),
     Ctid(&'a str),
 }
@@ -47,8 +48,8 @@ pub fn fail_if(condition: &str, message: &str) -> String {
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
 }
 
-/// The statements that disable and re-enable the triggers that fire even under
-/// `session_replication_role = replica`.
+/// Returns the SQL that disables, and the SQL that re-enables, those triggers of a table that fire
+/// even under `session_replication_role = replica`.
 pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     let (mut off, mut on) = (String::new(), String::new());
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
@@ -70,7 +71,8 @@ pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) 
     format!("pg_catalog.array_to_string(ARRAY[{values}]::text[], ',')")
 }
 
-/// The value of [`image_expression`] for `row`.
+/// Joins the values of `row` into the same string that the SQL of [`image_expression`] computes for
+/// such a row, so that the script can find the row by comparing the strings.
 pub fn image_text(row: &Fields<'_>) -> String {
     let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
     Vec::from_iter(values).join(",")
@@ -115,8 +117,8 @@ impl Batch {
                 self.items.iter().for_each(|item| *counts.entry(item).or_default() += 1);
                 let wanted = list(counts.iter().map(|(item, count)| format!("({item}, {count})")));
                 let missing = literal(&format!("cannot replay: an old row of {table} is missing"));
-                // Among equal rows the newest is deleted first, because a later statement may refer
-                // to an older one by its ctid.
+                // If several rows have the wanted values, delete the newest first, because a later
+                // statement of the script may refer to an older one by its `ctid`.
                 block(&format!(
                     "#variable_conflict use_column DECLARE deleted bigint; BEGIN \
                      DELETE FROM ONLY {table} WHERE ctid IN (SELECT m.id FROM (\
@@ -132,8 +134,8 @@ impl Batch {
     }
 }
 
-/// Adds a row to the batch in `open`. If the row needs a new batch, returns the SQL statement for
-/// the finished one.
+/// Adds a row to the current batch, `open`. If the row does not fit that batch, starts a new one
+/// and returns the SQL statement for the finished batch.
 fn add(
     open: &mut Option<Batch>,
     (table, relation): (&str, &Relation),
@@ -167,7 +169,8 @@ impl Script {
         Ok(Script { database: None, inserts: Spool::new(folder)? })
     }
 
-    /// Begins a transaction. Nothing is written if it has no statements.
+    /// Begins the part of the script that replays one transaction. Nothing is written unless
+    /// statements are added to it.
     pub fn transaction<'a>(&'a mut self, title: &'a str, output: &'a mut dyn Write) -> Replay<'a> {
         let (deletes, inserts, spooled, stops) = Default::default();
         Replay { script: self, output, title, is_open: false, deletes, inserts, spooled, stops }
@@ -182,8 +185,8 @@ pub struct Replay<'a> {
     is_open: bool,
     deletes: Option<Batch>,
     inserts: Option<Batch>,
-    /// The locations in the spool file of finished INSERT statements. They are written to the
-    /// script after the transaction's last DELETE.
+    /// The locations of complete INSERT statements that wait in a temporary file. They are copied
+    /// to the script after the transaction's last DELETE.
     spooled: Vec<Extent>,
     stops: Vec<String>,
 }
@@ -202,8 +205,8 @@ impl Replay<'_> {
             let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
             let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
             let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // Double the quotation marks, because psql also parses the argument of `\connect` as an
-            // identifier.
+            // Double each quotation mark, because psql unquotes the argument of `\connect` once
+            // more, as an identifier.
             let quoted = quoted.replace('"', r#""""""#);
             self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
             self.write("SET client_encoding = 'UTF8';\n")?;
@@ -217,14 +220,15 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Flushes the buffered rows, then writes complete statements.
+    /// Adds the complete SQL statements in `text` to the script, after writing any buffered row
+    /// changes.
     pub fn statements(&mut self, printer: &Printer, text: &str) -> SqlResult<()> {
         self.enter(printer)?;
         self.flush_rows()?;
         self.write(text)
     }
 
-    /// Makes the script fail in this transaction.
+    /// Adds a statement to the script that makes the replay of this transaction fail with `reason`.
     pub fn stop(&mut self, printer: &Printer, reason: &str) -> SqlResult<()> {
         if self.stops.iter().any(|known| known == reason) {
             return Ok(());
@@ -253,8 +257,8 @@ impl Replay<'_> {
                     let head = format!("{} IN (", quote_identifier(&column.name));
                     (joined(&head, ", ", ")"), nullable(value.as_deref()))
                 }
-                // For a composite key, one statement per row ensures that the lookup uses the whole
-                // key.
+                // If the primary key has several columns, write one DELETE per row. That ensures
+                // that each row is looked up by its whole key.
                 _ => {
                     let (off, on) = trigger_switches(&table, relation);
                     let condition = key_condition(key);
@@ -328,8 +332,8 @@ impl Replay<'_> {
         self.statements(printer, &format!("{off}{update}{on}"))
     }
 
-    /// Writes the buffered deletes, then the inserts. No row may be written twice between two
-    /// calls.
+    /// Writes the buffered deletes to the script, then the buffered inserts. Because of this
+    /// reordering, the caller must not change the same row twice between two flushes.
     pub fn flush_rows(&mut self) -> SqlResult<()> {
         if let Some(batch) = self.deletes.take() {
             self.write(&batch.statement())?;

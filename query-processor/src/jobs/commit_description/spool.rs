@@ -49,7 +49,8 @@ impl Spool {
         })
     }
 
-    /// Invalidates all extents, so that their space is reused.
+    /// Discards the file's contents, so that its space is reused. All byte ranges returned so far
+    /// become invalid.
     pub fn clear(&mut self) {
         self.end = 0;
     }

@@ -1,7 +1,9 @@
-//! The first pass of an online table rewrite: all rows of one snapshot.
+//! The first pass of an online table rewrite, which copies all rows of one snapshot to the new
+//! table.
 //!
-//! It takes the [bulk path](crate::execution::bulk_load), unless a constraint has to search the new
-//! rows.
+//! The rows are sorted and committed in large batches (the [bulk
+//! path](crate::execution::bulk_load)), unless checking a constraint requires searching the new
+//! table.
 
 use std::sync::Arc;
 
@@ -21,8 +23,8 @@ use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_rewriting;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// The number of rows per transaction while a table rewrite only encodes rows for sorting. Such a
-/// transaction writes no rows, so its batch can be larger than usual.
+/// The number of rows that a table rewrite reads per transaction when it only encodes them for
+/// sorting. Such a transaction writes no rows, so its batch can be larger than usual.
 const SORT_STEP_ROWS: Threshold = Threshold::new(20_000, 1..=64);
 
 impl Rewrite<'_> {
@@ -78,7 +80,8 @@ impl Rewrite<'_> {
         Ok(Some(rows))
     }
 
-    /// Commits each batch while the next one is merged.
+    /// Commits the sorted key-value pairs of `sorter` in batches. While one batch is being
+    /// committed, the next one is read from the sort.
     async fn load(&mut self, sorter: PairSorter) -> Result<(), Stop> {
         let system = self.system;
         let (services, new) = (Arc::clone(&system.services), Arc::clone(&self.definitions.new));

@@ -1,4 +1,4 @@
-//! The row work in one transaction of an online table rewrite.
+//! Converts, encodes and writes the rows of one transaction of an online table rewrite.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub enum Step {
 pub struct Definitions {
     pub old: Arc<Relation>,
     pub new: Arc<Relation>,
-    /// For each leading column of `new`, the SQL expression that computes it from the old row.
-    /// `None` keeps the column's value.
+    /// Entry `i` is the SQL expression that computes column `i` of `new` from the old row. A column
+    /// whose entry is `None` or absent keeps its value.
     pub columns: Vec<Option<String>>,
 }
 

@@ -1,4 +1,5 @@
-//! Binary formats of `hstore` and of the types that are held as canonical text.
+//! The binary formats of `hstore`, and of types such as `tsvector` whose values are stored as
+//! normalized text.
 
 use bytes::{BufMut, BytesMut};
 

@@ -91,7 +91,9 @@ impl Planner<'_> {
                 (None, false) => {
                     let (mut text, mut added) =
                         (self.column_definition(after, new)?, as_defined(new));
-                    // The value for existing rows may differ from the column's current default.
+                    // Add the column with `missing`, the value that existing rows show for it, as
+                    // its default. That value may differ from the column's current default, which
+                    // `alter_column` sets afterwards.
                     if let Some(bytes) =
                         new.missing.as_ref().filter(|_| new.generated == Generated::No)
                     {

@@ -116,7 +116,8 @@ impl<'a> Planner<'a> {
         self.differences(&created, after)
     }
 
-    /// Emits CREATE TABLE, and reduces `created` to the descriptor that this statement produces.
+    /// Emits CREATE TABLE for `after`. That statement covers only part of the table's definition,
+    /// so `created` is trimmed to the descriptor that the statement alone produces.
     fn create_table(&mut self, after: &Relation, created: &mut Relation) -> SqlResult<()> {
         let (name, scope) = (self.new.relation(after), self.new.scope(after));
         let mut text = format!("CREATE TABLE {name} ");
@@ -143,8 +144,8 @@ impl<'a> Planner<'a> {
             for column in after.live_columns() {
                 parts.push(self.column_definition(after, column)?);
             }
-            // The primary key determines how rows are stored, so adding it later would rewrite the
-            // table.
+            // Include the primary key, and no other constraint, in CREATE TABLE. It determines how
+            // rows are stored, so adding it later would rewrite the table.
             created.constraints.retain(|one| matches!(one.kind, ConstraintKind::PrimaryKey { .. }));
             created.constraints.iter_mut().for_each(|one| one.comment = None);
             created.indexes.retain(|index| after.is_primary_key(index));
@@ -179,7 +180,8 @@ impl<'a> Planner<'a> {
     ) -> SqlResult<()> {
         let kind = keyword(after);
         self.rename_relation(before, after);
-        // An owned sequence changes owner with its table.
+        // Skip an owned sequence, because changing the owner of its table also changes the
+        // sequence's owner.
         if after.sequence.as_ref().is_none_or(|sequence| sequence.owned_by.is_none()) {
             let object = format!("{kind} {}", self.new.relation(after));
             self.owner(Step::AlterColumn, &object, Some(before.owner), after.owner);
@@ -196,8 +198,9 @@ impl<'a> Planner<'a> {
         self.differences(before, after)
     }
 
-    /// Replays a table rewrite by deleting the table's old rows, which the commit's rows replace. A
-    /// [guard](rewrites) fails the script if that would discard changes made on the new primary.
+    /// Replays a table rewrite by deleting the table's old rows, which the rows in the commit then
+    /// replace. The script first runs a [check](rewrites), and fails if this would discard changes
+    /// made on the new primary.
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -220,8 +223,8 @@ impl<'a> Planner<'a> {
             self.indexes(before, after);
             self.triggers(before, after);
             // Partitions that this commit creates are replayed before this step, so they would miss
-            // the parent's new indexes, constraints and triggers. That case cannot be replayed
-            // exactly.
+            // the parent's new indexes, constraints and triggers. Mark the replay as inexact if the
+            // table has partitions and the number of any of these differs.
             let parts = |table: &Relation| {
                 (table.indexes.len(), table.constraints.len(), table.triggers.len())
             };
@@ -256,8 +259,8 @@ impl<'a> Planner<'a> {
         self.grants((&object, ""), owners, &relation_grants(before), &relation_grants(after));
         let object = format!("{} {name}", keyword(after));
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
-        // Copy the fields that need no comparison from `after`. They are handled above, are set by
-        // the statements of other objects, or are internal.
+        // Take these fields from `after`, so that the comparison with `after` ignores them. They
+        // are either handled above, set by the DDL of other objects, or internal.
         let mut inheritance = created.inheritance.clone();
         inheritance.had_children = after.inheritance.had_children;
         let created = Relation {

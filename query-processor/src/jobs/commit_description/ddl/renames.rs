@@ -11,8 +11,8 @@ use super::super::history::Redefinition;
 use super::relations::keyword;
 use super::{Planner, Step};
 
-/// The id of an object or column, the OID of the namespace in which its name is unique (0 for a
-/// schema), and the name.
+/// A name in the catalog: the id of the object or column, the OID of the namespace in which the
+/// name must be unique (0 for a schema's name), and the name itself.
 type Name<'a> = ((Oid, i32), Oid, &'a str);
 
 fn names(object: &Descriptor) -> Vec<Name<'_>> {
@@ -62,8 +62,9 @@ impl Planner<'_> {
         Some(name)
     }
 
-    /// Like [`Planner::vacate`] for a column or a constraint. Returns the quoted name to use in the
-    /// final rename.
+    /// If the commit passes names between objects, as in a swap, first renames a column or a
+    /// constraint to a temporary name, as [`Planner::vacate`] does for other objects. Returns the
+    /// quoted name from which the final rename starts.
     pub(super) fn vacate_part(
         &mut self,
         table: Oid,
@@ -84,10 +85,12 @@ impl Planner<'_> {
         let rename = |to: &str| format!("ALTER {kind} {first} RENAME TO {to}");
         let vacated = self.vacate(Step::VacateRelation, after.oid, rename);
         let name = vacated.as_ref().unwrap_or(&before.name);
-        // An owned sequence changes schema with its table.
+        // Skip an owned sequence, because moving its table to another schema also moves the
+        // sequence.
         let is_owned = after.sequence.as_ref().is_some_and(|one| one.owned_by.is_some());
         if before.schema != after.schema && !is_owned {
-            // If the old schema was renamed, it already has its new name at this step.
+            // Schemas are renamed in an earlier step, so refer to the relation's previous schema by
+            // its new name, unless the commit drops that schema.
             let schema =
                 if self.new.catalog.schema(before.schema).is_some() { self.new } else { self.old };
             let target = self.new.catalog.schema(after.schema).map_or("", |one| &one.name);
