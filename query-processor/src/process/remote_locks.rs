@@ -19,7 +19,8 @@ use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
 /// How often a waiter checks for an interrupt.
 const WAITING_TICK: Duration = Duration::from_millis(50);
 
-/// The node routes this process's requests for row and table locks.
+/// Forwards a query processor process's requests for row and table locks to its node, which routes
+/// them.
 pub struct RemoteRouter(pub Arc<RpcClient>);
 
 impl locks::Router for RemoteRouter {

@@ -21,7 +21,8 @@ use crate::services::{Services, interruptible};
 
 /// The most values that one request fetches.
 const MAXIMUM_RUN: i64 = 256;
-/// Fetched values that are older than this are returned to the node before the next one is drawn.
+/// The maximum age of prefetched sequence values. Older ones are returned to the node before the
+/// next `nextval`.
 const FRESH: Duration = Duration::from_millis(5);
 
 /// Sequence values that were fetched from the node before they are needed.
@@ -30,8 +31,9 @@ struct Run {
     size: i64,
     generation: u64,
     taken_at: Instant,
-    /// The timestamp of the last commit known when the values were fetched. Any later commit may be
-    /// a `setval`, so the values are used only while this is unchanged.
+    /// The timestamp of the latest commit that this process knew of when it fetched the values. Any
+    /// later commit could be a `setval`, so the values are used only until the process learns of a
+    /// later commit.
     changed_at: Timestamp,
 }
 

@@ -80,8 +80,8 @@ impl ReadStorage for RemoteStorage {
         true
     }
 
-    /// Does nothing: the relay in the node pins a snapshot for each session, from before its first
-    /// statement until it is idle.
+    /// Does nothing, because the node already pins a snapshot for each session that it relays to
+    /// this process, from before the session's first statement until it is idle.
     fn pin_snapshot(&self, _tau: Timestamp) -> SnapshotPin {
         SnapshotPin::new(|| {})
     }

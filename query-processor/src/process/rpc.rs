@@ -186,8 +186,8 @@ impl KnownProgress {
         self.commits_are_paused.store(progress.commits_are_paused, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
         self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
-        // Store these two before the watermark, so that a thread that has read the watermark sees
-        // values that are at least as new.
+        // Store `catalog_changed_at` and `changed_at` before the watermark, so that a thread that
+        // has read the watermark sees values that are at least as new.
         self.catalog_changed_at.fetch_max(progress.catalog_changed_at.0, Ordering::Release);
         self.changed_at.fetch_max(progress.changed_at.0, Ordering::Release);
         self.watermark.fetch_max(progress.watermark.0, Ordering::Release);
@@ -251,7 +251,8 @@ impl RpcClient {
         self.commits.load(Ordering::SeqCst)
     }
 
-    /// The number of the next commit.
+    /// Increments the count of submitted commits, and returns it as the sequence number of the
+    /// commit that is about to be submitted.
     pub fn next_commit(&self) -> u64 {
         self.commits.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -264,9 +265,10 @@ impl RpcClient {
         Ok(ours)
     }
 
-    /// Sends a request and blocks for the response, whose type `T` must be the one documented on
-    /// the request. A single socket can fail with the thread that serves it, so a read-only request
-    /// is retried once on another.
+    /// Sends a request to the node and blocks until the response arrives. `T` must be the response
+    /// type that the `Request` variant documents. One socket can fail while the others work, if the
+    /// node's thread that serves it fails, so a read-only request is retried once on another
+    /// socket.
     pub fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, NodeUnreachable> {
         let answered = self.try_call(request).or_else(|error| {
             tracing::warn!(%error, "lost an RPC connection to the node");
@@ -307,7 +309,8 @@ impl RpcClient {
         self.read(&answer)
     }
 
-    /// Records the node progress in a response's header, and decodes the body.
+    /// Decodes an RPC response. Stores the `NodeProgress` from its header in `self.known`, and
+    /// returns its body.
     pub fn read<T: DeserializeOwned>(&self, answer: &[u8]) -> io::Result<T> {
         let (progress, answer) = answer
             .split_first_chunk::<PROGRESS_BYTES>()

@@ -196,8 +196,8 @@ fn answer_shared(
     }
 }
 
-/// Splits the range as storage would for a parallel scan, and returns the first key of each part
-/// but the first.
+/// Splits the range into at most `parts` parts, as storage would for a parallel scan. Returns the
+/// key at which each part starts, omitting the first part.
 fn split_points(
     storage: &dyn ReadStorage,
     (start, end): (Bytes, Bytes),

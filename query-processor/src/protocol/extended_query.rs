@@ -258,7 +258,7 @@ pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult
     let was_in_block = session.block.is_open();
     let result = execute_portal(session, &mut portal, limit).await;
     match &result {
-        // The portal is kept, unless its statement ended the transaction and so closed all
+        // Put the portal back, unless its statement ended the transaction, which closes all
         // portals.
         Ok(()) if session.block.is_open() || !was_in_block => {
             session.portals.insert(name, portal);
@@ -461,8 +461,8 @@ pub fn close_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     Ok(())
 }
 
-/// Retries the only statement since the last Sync after its commit has failed, and sends the
-/// final result or error.
+/// When the commit at a Sync message has failed and only one statement ran since the previous Sync,
+/// retries that statement. Sends the final result or error.
 pub async fn retry_at_sync(
     session: &mut Session,
     only: Option<Box<RetryableStatement>>,

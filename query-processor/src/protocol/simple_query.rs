@@ -49,8 +49,8 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
     }
 }
 
-/// Parses and runs a query string. Returns commit errors and errors that allow a retry; other
-/// errors are sent to the client here.
+/// Parses and runs a query string. Errors from the commit, and errors after which the query may be
+/// retried, are returned to the caller. This function sends all other errors to the client itself.
 async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<()> {
     let parsed = match guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text))) {
         Ok(parsed) => parsed,
@@ -160,8 +160,8 @@ fn simple_result_format(portals: &Portals, statement: &Statement) -> Format {
     }
 }
 
-/// The common start of all statements: checks the block, logs, updates statistics and chooses
-/// the snapshot's age.
+/// The steps that begin every statement: rejects it if the transaction block has failed, logs it,
+/// updates the statistics, and chooses between a current, a stale and a historical snapshot.
 pub async fn begin_statement(
     session: &mut Session,
     statement: &Statement,

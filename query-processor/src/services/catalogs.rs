@@ -55,8 +55,8 @@ pub struct CatalogCache {
 }
 
 impl Services {
-    /// The catalog of `postgres` as of `tau`, which storage has reached. It has the cluster's roles
-    /// and databases.
+    /// The catalog of the database `postgres` as of `tau`; storage must have reached `tau`. This
+    /// catalog includes the cluster's roles and databases.
     pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
         self.catalog_of(BOOTSTRAP_DATABASE, tau)
     }

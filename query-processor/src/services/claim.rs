@@ -30,8 +30,9 @@ pub struct Claim {
 }
 
 /// Whether two concurrent transactions conflict if they use the same key with these conflict
-/// classes. A read and a write always count as a conflict here: an adjudicator could order the
-/// writer after the reader, but the callers of this function cannot.
+/// classes. This is stricter than an adjudicator for a read and a write: an adjudicator could order
+/// the writer after the reader, but the callers of this function cannot, so the two count as a
+/// conflict.
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,

@@ -1,13 +1,15 @@
-//! Ends the sessions that use LISTEN or advisory locks when the cluster stops being the primary.
+//! Ends the sessions that use LISTEN or advisory locks when the cluster is demoted from primary to
+//! standby.
 //!
-//! Neither is replicated. A listener on the former primary would receive no notifications, and a
-//! lock there could have a second holder on the new primary. The node keeps listeners and locks, so
-//! it does not matter where a session's query processor runs.
+//! Notifications and advisory locks are not replicated. A listener on the former primary would
+//! receive no notifications, and a lock there could have a second holder on the new primary. The
+//! node keeps the listeners and locks, so it does not matter in which process a session runs.
 //!
-//! No session is missed in a race. The demotion first changes the cluster's role, then flags all
-//! sessions as having seen a demotion, and then reads the listeners and locks. A session first
-//! registers as a listener or takes a lock, and then checks the role and its flag. So at least one
-//! side sees the other.
+//! A session that listens or locks during the demotion is not missed. The demotion first changes
+//! the cluster's role, then flags all sessions as having seen a demotion, and then reads the
+//! listeners and locks. A session first registers as a listener or takes a lock, and then checks
+//! the role and its flag. So either the demotion sees the session, or the session sees the
+//! demotion.
 
 use std::collections::HashSet;
 

@@ -15,7 +15,8 @@ use crate::services::Services;
 /// How long a login waits for local storage to apply the commits of other nodes. It is longer than
 /// a Raft election takes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Replaces `CATCH_UP_TIMEOUT` after a login's wait has timed out, until storage advances again.
+/// How long a login waits for storage to catch up, instead of `CATCH_UP_TIMEOUT`, if an earlier
+/// login's wait has failed and the watermark has not advanced since.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Directory`] that reads the newest catalog.

@@ -12,17 +12,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::threshold::Threshold;
 
-/// How long a key stays hot after its last conflict or wait.
+/// How long a key counts as hot (contended) after the last conflict on it or wait for it.
 const HOT_FOR: Duration = Duration::from_secs(2);
-/// The most keys that are tracked as hot. Further keys get no hot-key queue; their conflicts are
-/// detected only at COMMIT.
+/// The maximum number of keys that are tracked as hot (contended). Writers do not queue for further
+/// contended keys; conflicts on them are detected only at COMMIT.
 const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
 
 #[derive(Default)]
 pub struct HotKeys {
     /// When each key was last contended.
     keys: Mutex<HashMap<Bytes, Instant>>,
-    /// The number of keys, readable without the mutex. It is nearly always zero.
+    /// The number of hot (contended) keys, kept here so that it can be read without the mutex. It
+    /// is nearly always zero.
     count: AtomicUsize,
 }
 
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_is_hot_until_its_last_conflict_expires() {
+    fn key_counts_as_contended_for_a_limited_time_after_its_last_conflict() {
         let (hot_keys, key) = (HotKeys::default(), Bytes::from_static(b"key"));
         assert!(!hot_keys.any() && !hot_keys.is_hot(&key));
         hot_keys.note_contention(&key);

@@ -75,7 +75,8 @@ pub fn check_thread() -> SqlResult<()> {
     });
     match checked {
         Err(interrupt @ Exceeded::Interrupted(_)) => Err(interrupt.into()),
-        // Memory and stack limits are ignored here, because waiting uses neither.
+        // Ignore an exceeded memory or stack limit, because a thread that only waits uses no more
+        // of either.
         Ok(()) | Err(_) => Ok(()),
     }
 }

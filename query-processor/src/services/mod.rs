@@ -111,7 +111,7 @@ impl SharedServices {
 
 impl Services {
     /// # Panics
-    /// Outside of a tokio runtime, which background tasks and internal commits run on.
+    /// If called outside a tokio runtime. Background tasks and internal commits need the runtime.
     pub fn new(
         storage: Arc<dyn ReadStorage>,
         commit: Arc<dyn Commit>,

@@ -20,7 +20,8 @@ pub trait Monitor: Send + Sync {
     /// The unfiltered rows of a statistics view; `None` for other views.
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>>;
 
-    /// Resets the statistics of statements, or with `None` those of tables.
+    /// Resets the `pg_stat_statements` entries that match `statements`. If `statements` is `None`,
+    /// resets the table statistics instead.
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>);
 
     /// Rows written through this node since the table's last ANALYZE.

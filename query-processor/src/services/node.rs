@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The operator's configuration of a query processor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProcessorConfig {
-    /// Bytes a statement may hold before it spills.
+    /// The bytes of memory that a statement may use before it spills to disk.
     pub query_memory: usize,
     pub spill_directory: PathBuf,
     pub limits: TransactionLimits,
@@ -19,7 +19,8 @@ pub struct ProcessorConfig {
     pub transaction_age: Duration,
     /// How long unpinned row versions are kept.
     pub version_retention: Duration,
-    /// How long a large commit may make no progress before any node finishes it.
+    /// How long the commit of a large transaction may make no progress. After that, any node may
+    /// complete or abort it.
     pub staged_commit_lease: Duration,
     /// How long a table lock lease lasts after a renewal. Other nodes ignore a lease of 20 seconds
     /// or more, because they attribute it to a wrong clock.
@@ -56,8 +57,8 @@ pub struct Start {
 
 /// The query processor's interface to its node.
 pub trait NodeView: Send + Sync {
-    /// Identifies the node and its current start, which changes with each restart. Called only in
-    /// the node's own process.
+    /// Returns the node's id and a number that identifies this run of its process, and that changes
+    /// with each restart. Called only in the node's own process.
     fn start(&self) -> Start {
         Start { node: self.number(), number: 0 }
     }
@@ -91,8 +92,8 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// Whether the cluster is not the primary of its global database, as far as the node knows. A
-    /// stale answer is safe, because the role is checked again at commit.
+    /// Whether the cluster is a standby rather than the primary, as far as this node knows. A stale
+    /// answer is safe, because the role is checked again at commit.
     fn is_standby(&self) -> bool {
         false
     }
@@ -103,15 +104,15 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// The epoch of the global database, which rises with each switchover or failover. Called only
-    /// in the node's own process.
+    /// The replication epoch of the primary and its standbys, which increases with each switchover
+    /// or failover. Called only in the node's own process.
     fn epoch(&self) -> u64 {
         1
     }
 
-    /// Tells the node that a transaction needs a fresh snapshot, so that it requests closed
-    /// timestamps in advance for the next such transaction. Returns the oldest snapshot with which
-    /// a transaction could still commit.
+    /// Tells the node that a transaction needs an up-to-date snapshot, so that the node requests
+    /// closed timestamps in advance for the next such transaction. Returns the oldest snapshot that
+    /// the adjudicators would still accept for a commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }
@@ -136,8 +137,8 @@ pub struct TransactionLimits {
     /// Whether the transaction may spill its writes to disk. True for client transactions from
     /// cluster version 2 on. All other transactions must fit in one journal entry.
     pub may_spill: bool,
-    /// The most read ranges recorded under SERIALIZABLE. Beyond this limit, their whole tables
-    /// count as read.
+    /// The maximum number of scanned key ranges that a SERIALIZABLE transaction records. Beyond
+    /// this limit, the tables of those ranges count as read in full.
     pub ranges: usize,
 }
 

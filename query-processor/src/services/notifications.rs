@@ -214,7 +214,7 @@ fn decode_row(mut row: &[u8]) -> Option<(TransactionId, Oid, Vec<Notification>)>
     Some((id, database, notifications))
 }
 
-/// The node's listeners and the delivery to them.
+/// Keeps track of the node's LISTEN sessions and delivers notifications to them.
 pub trait NotificationService: Send + Sync {
     /// The session's mailbox, which survives a move to another query processor.
     fn mailbox(&self, process_id: i32, database: Oid) -> Arc<Mailbox>;
@@ -248,7 +248,7 @@ pub trait NotificationService: Send + Sync {
     /// limit.
     fn usage(&self) -> f64;
 
-    /// Announces a commit that writes the notification row `key`.
+    /// Tells the service that a commit that writes the notification row `key` is being submitted.
     fn committing(&self, key: Bytes);
 
     /// Reports that the commit announced by [`NotificationService::committing`] for `key` was
@@ -381,7 +381,8 @@ impl Notifications {
         let mut pump = self.pump.lock().await;
         self.clean(services, &mut pump);
         self.listeners.retain(|process_id, _| services.registry.contains(*process_id));
-        // A client that queries after a notification must see the notifying commit.
+        // Read notifications only up to the timestamp that new snapshots include, so that a client
+        // that queries after a notification sees the notifying commit.
         let tau = services.readable_up_to();
         let oldest = younger_than(services, WINDOW);
         pump.handled = pump.handled.split_off(&oldest);
@@ -400,8 +401,8 @@ impl Notifications {
                 pump.handled.insert(key);
                 continue;
             };
-            // Look up the commit timestamp of the notifying transaction. It is still known, because
-            // commit outcomes are retained for longer than `WINDOW`.
+            // Look up the commit timestamp of the notifying transaction. The commit is at most
+            // `WINDOW` old, and commit outcomes are retained for longer than that.
             let at = match services.commit.status(id).await {
                 TransactionStatus::Committed { tau_commit } => tau_commit,
                 _ => tau,

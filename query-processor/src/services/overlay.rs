@@ -12,8 +12,8 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// The most extra stored rows that the overlay reads at once to make up for rows that its changes
-/// have deleted.
+/// The maximum number of extra rows that a scan reads from storage at once, to make up for stored
+/// rows that pending writes have deleted.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;
@@ -130,7 +130,8 @@ impl ScanCursor for Overlay {
         Ok(true)
     }
 
-    /// The changes are a single stream, so the scan cannot be split.
+    /// Returns the scan unsplit, because the changes that it merges with the stored rows come from
+    /// a single sequential stream.
     fn split(self: Box<Self>, _: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
         Ok(vec![self])
     }

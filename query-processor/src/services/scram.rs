@@ -27,8 +27,9 @@ fn refuse_unusable_hash(password: &str) -> SqlResult<()> {
     Ok(())
 }
 
-/// The SCRAM-SHA-256 verifier of a password, in PostgreSQL's form. Slow on purpose: call it where
-/// blocking is allowed. A password that is such a verifier already is kept.
+/// Computes the SCRAM-SHA-256 verifier of a password, in PostgreSQL's format. If `password` is
+/// already a verifier, it is returned unchanged. The computation is deliberately slow, so call this
+/// only where blocking is allowed.
 pub fn verifier_with(password: &str, iterations: i64) -> SqlResult<String> {
     if ScramVerifier::parse(password).is_some() {
         return Ok(password.to_owned());

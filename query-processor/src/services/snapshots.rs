@@ -16,10 +16,11 @@ use crate::services::{Services, micros_of};
 /// How long a transaction waits at its start for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a wait for the clock checks whether it was calibrated again.
+/// While waiting for a timestamp to be in the past, how often to check whether the clock has been
+/// recalibrated.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
-/// The time that a transaction's snapshot should have: the present, a bounded staleness or a fixed
+/// How recent a transaction's snapshot must be: current, at most a given time old, or at a fixed
 /// timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Age {
@@ -30,13 +31,14 @@ pub enum Age {
 }
 
 impl Services {
-    /// Chooses a snapshot of the requested age. Unless its timestamp is fixed, it includes the
-    /// session's `last_commit`.
+    /// Chooses a snapshot that is as recent as `age` requires. Unless `age` is a fixed timestamp,
+    /// the snapshot includes the session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         let snapshot = self.choose_snapshot(age, last_commit).await?;
-        // Check that the cluster was not a standby in the middle of seeding. Only a fresh snapshot
-        // on a single-node primary can skip this: a cluster node that believes it is on the primary
-        // may have been partitioned while the role changed.
+        // Reject the snapshot if, at that time, the cluster was a standby that was still copying
+        // the primary's rows. Only a current snapshot on a single-node primary can skip this check.
+        // In a cluster, a node that believes its cluster is the primary may have been partitioned
+        // while the role changed.
         if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
             self.check_not_seeding(snapshot)?;
         }
@@ -68,8 +70,9 @@ impl Services {
                 Ok(at)
             }
             Age::AtMost(allowed) => {
-                // Tell the node about this read, although it needs no fresh snapshot. That keeps
-                // the watermark advancing, so a recent snapshot is available if other nodes fail.
+                // Tell the node that a reader begins, even though this reader accepts a stale
+                // snapshot. That keeps the watermark advancing, so a recent snapshot is available
+                // if other nodes fail.
                 self.node.reader_begins();
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
@@ -81,7 +84,8 @@ impl Services {
         }
     }
 
-    /// Whether privileges may have changed since those of the catalog were read.
+    /// Whether the privileges in `catalog` may be out of date, because the stored catalog has
+    /// changed since they were read.
     pub fn has_newer_access(&self, catalog: &Catalog) -> bool {
         self.storage.catalog_changed_at() > catalog.access_version()
     }

@@ -49,8 +49,8 @@ impl Tasks {
 }
 
 impl Services {
-    /// Runs `task` on a parallel worker thread. Returns `false` without running it if one worker
-    /// per core is busy.
+    /// Runs `task` on a parallel worker thread. There is one worker per core; if all are busy,
+    /// returns `false` without running `task`.
     pub fn try_spawn_worker(&self, task: impl FnOnce() + Send + 'static) -> bool {
         let Ok(permit) = Arc::clone(&self.tasks.scan_workers).try_acquire_owned() else {
             return false;

@@ -23,7 +23,8 @@ pub enum BlockKind {
     Explicit,
 }
 
-/// The state that ROLLBACK TO restores. Most fields are lengths of the block's lists.
+/// The state that ROLLBACK TO restores. Most fields hold the length that one of the lists in
+/// `Block` had at the savepoint.
 struct Savepoint {
     name: String,
     /// The state of the transaction's writes and locks at the savepoint. `None` if the savepoint
@@ -54,9 +55,11 @@ pub struct Block {
     /// The newer catalog that the transaction has moved to after waiting for a lock.
     reloaded_catalog: Option<Arc<Catalog>>,
     savepoints: Vec<Savepoint>,
-    /// The key prefixes that become garbage if the transaction commits.
+    /// The key prefixes of the tables and indexes that the transaction has dropped. Their rows
+    /// become garbage if it commits.
     drops: Vec<Vec<u8>>,
-    /// From SET CONSTRAINTS: a constraint's OID, or 0 for all, and whether it is deferred.
+    /// The effects of SET CONSTRAINTS. Each entry holds a constraint's OID (0 for ALL) and whether
+    /// the constraint is now deferred.
     constraint_timing: Vec<(Oid, bool)>,
     /// The objects that the transaction has created, altered or dropped.
     changed_objects: Vec<Oid>,
@@ -248,8 +251,9 @@ impl Block {
         self.defines_temporary |= defines_temporary;
     }
 
-    /// Undoes the transaction's own DDL by restoring the catalog `saved` and the first `drop_count`
-    /// dropped prefixes. A newer catalog that was reloaded since is kept, because the snapshot
+    /// Undoes the transaction's own DDL: restores the catalog `saved`, and keeps only the first
+    /// `drop_count` key prefixes of dropped tables and indexes. If the transaction has since
+    /// reloaded a newer catalog, that catalog is used instead of `saved`, because the snapshot
     /// never moves back.
     pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
         let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
@@ -348,8 +352,8 @@ impl Block {
     }
 }
 
-/// The key prefix whose rows become garbage when the DDL that includes `work` commits, if `work`
-/// drops the rows of a table or index.
+/// If `work` drops the rows of a table or index, returns their key prefix. The rows become garbage
+/// when the DDL commits.
 fn dropped_prefix(work: &RowWork) -> Option<Vec<u8>> {
     match work {
         RowWork::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),

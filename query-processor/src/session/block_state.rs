@@ -1,4 +1,5 @@
-//! Whether a session is in a transaction block, and the timestamp that orders its transactions.
+//! Tracks a session's open transaction block, and the timestamp of its last commit, which its next
+//! snapshot must include.
 
 use std::sync::Arc;
 

@@ -46,7 +46,7 @@ impl Client {
         }
     }
 
-    /// Receives the session's cancel and stop requests.
+    /// The handle through which the session receives cancel and stop requests.
     pub fn handle(&self) -> &SessionHandle {
         &self.handle
     }

@@ -113,8 +113,9 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
     result
 }
 
-/// Applies the effects of committed DDL that are outside the transaction: temporary objects,
-/// cached sequence values and garbage collection.
+/// After a transaction with DDL has committed, updates the state that is not transactional: it
+/// keeps the session's temporary objects, forgets the cached values of dropped sequences, and
+/// schedules garbage collection.
 fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut BlockState) {
     let Some(block) = block.get_mut() else { return };
     if let Some(catalog) = block.catalog().filter(|_| block.defines_temporary()) {
@@ -171,7 +172,8 @@ async fn deliver_notifications(services: &Arc<Services>) {
     }
 }
 
-/// A transaction without writes still records its outcome if it has asked for an id.
+/// Commits a transaction that has no writes. If it has asked for a transaction id, the outcome is
+/// stored under that id; otherwise there is nothing to do.
 async fn commit_xid(services: &Services, cell: &SessionCell) -> SqlResult<()> {
     match cell.xid() {
         Some(xid) => Box::pin(outcome::commit_read_only(services, xid)).await,
@@ -301,7 +303,8 @@ async fn run_deferred_checks(session: &mut Session, checks: Vec<DeferredCheck>) 
     .await
 }
 
-/// Counts a rejected commit, prepares its retry, and returns the client's error.
+/// Handles a refused commit: counts it in the statistics, records its cause for a later retry, and
+/// returns the error to send to the client.
 fn refusal_error(
     session: &mut Session,
     transaction: &Transaction,

@@ -173,8 +173,8 @@ pub async fn drop_temporary_objects(session: &mut Session) -> SqlResult<()> {
     apply(session, environment, effects).await.map(drop)
 }
 
-/// Keeps the key prefixes that may be garbage collected, by removing those inside the session's
-/// temporary tables.
+/// Returns the key prefixes that may be given to the garbage collector, which are those outside the
+/// session's temporary tables.
 pub fn collectable_prefixes(cell: &SessionCell, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     // The garbage collector consults the shared catalog, which does not list temporary tables, so
     // it must not be given their prefixes.

@@ -62,7 +62,8 @@ fn result_columns(
     environment: &StatementEnvironment,
 ) -> SqlResult<Arc<[planner::plan::OutputColumn]>> {
     let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
-    // A record's modifier is not sent to the client, and may change when the session moves.
+    // Ignore the type modifier of a record type. It is not sent to the client, and it may change
+    // when the session moves to another query processor.
     let modifier = |ty: types::SqlType| match ty.oid {
         types::oid::RECORD | types::oid::RECORD_ARRAY => -1,
         _ => ty.modifier,

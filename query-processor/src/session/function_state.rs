@@ -9,8 +9,8 @@ use types::Oid;
 use crate::execution::routines::session_requests::{Request, Requests};
 use crate::session::Session;
 
-/// Serves a function's request. It is a function pointer because it runs utility statements, which
-/// are a layer above the session.
+/// Serves a running function's request, such as a utility statement. It is a function pointer so
+/// that the `session` module does not depend on the module that runs utility statements.
 pub type FunctionHandler =
     for<'a> fn(&'a mut Session, Request) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
@@ -50,7 +50,7 @@ impl FunctionState {
         self.depth > 0
     }
 
-    /// The role of the function whose utility statement is running.
+    /// The role under which a function is currently running a utility statement, if one is.
     pub fn role(&self) -> Option<&(Oid, Arc<str>)> {
         self.role.as_ref()
     }

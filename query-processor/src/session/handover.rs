@@ -146,7 +146,8 @@ pub fn take_state(session: &mut Session) -> Box<SessionState> {
     state
 }
 
-/// Restores the prepared statements and held cursors of a session that has moved here.
+/// Restores the prepared statements and WITH HOLD cursors of a session that has moved to this query
+/// processor.
 pub fn restore_state(session: &mut Session) {
     for (name, saved) in std::mem::take(&mut session.initial_state.prepared) {
         let statement = parse_prepared(&saved);

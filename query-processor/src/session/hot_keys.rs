@@ -1,4 +1,5 @@
-//! Runs a DML statement of an optimistic transaction that has to queue for hot keys.
+//! Runs a DML statement of an optimistic transaction that writes hot keys, which are keys with
+//! recent conflicts. The statement queues for their row locks first.
 
 use std::sync::Arc;
 
@@ -13,13 +14,14 @@ use crate::session::portal::Running;
 use crate::session::retry::RetryState;
 use crate::transaction::read_set::Comparison;
 
-/// The most permits that one statement waits for. After that it runs without queueing.
+/// The maximum number of contended keys for whose row locks one statement queues. After that, the
+/// statement runs without queueing.
 const MAXIMUM_PERMITS: usize = 16;
 
 /// Runs a DML statement while some keys are hot (contended). Whenever the statement is about to
-/// write a hot key, it is undone, waits for the key's permit, moves its snapshot past the commits
-/// of the permit's earlier holders, and runs again. The client sees nothing until the statement
-/// ends.
+/// write a hot key, it is undone and queues for the key's row lock. It then advances its snapshot
+/// to include the commits of the lock's previous holders, and runs again. The client sees nothing
+/// until the statement ends.
 pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
     // An open cursor reads from the old snapshot, so the snapshot must not move.
     let has_cursors = session.portals.has_running();

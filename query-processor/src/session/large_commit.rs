@@ -22,8 +22,9 @@ use crate::session::table_locks::order_against_ddl;
 use crate::transaction::Transaction;
 use crate::transaction::staging::StagedCommit;
 
-/// Stages a large transaction. Waits for the DDL leases on its tables first, because a transaction
-/// must not wait for other transactions once it is staged.
+/// Stages the writes of a large transaction. First waits until no other transaction holds a DDL
+/// lease (an expiring lock) on its tables, because a transaction must not wait for others once it
+/// is staged.
 pub async fn stage_commit(
     session: &mut Session,
     transaction: &Arc<Transaction>,
@@ -39,17 +40,19 @@ pub async fn stage_commit(
     run_blocking(session, move || transaction.stage(&services)).await
 }
 
-/// Checks that the garbage collector has not deleted the rows that the transaction committed ahead,
-/// by committing its [`Transaction::reclaim_probe`].
+/// Checks that the garbage collector has not deleted the rows that the transaction committed ahead.
+/// To do so it commits `probe`, a request without writes from [`Transaction::reclaim_probe`], which
+/// is refused if they were deleted.
 pub async fn check_not_reclaimed(
     services: &Services,
     transaction: &Transaction,
     probe: CommitRequest,
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
-    // If the probe's snapshot is too old for the adjudicators, `commit_ahead` revalidates the probe
-    // against storage. Revalidation detects that the garbage collector has deleted the
-    // transaction's rows only if all nodes write the lock log, which `may_spill` implies.
+    // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks it for
+    // conflicts in storage instead. That check notices the garbage collector's deletions only if
+    // all nodes record what their commits locked. They do if `may_spill` is true; otherwise use a
+    // plain commit.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),
@@ -93,8 +96,8 @@ async fn apply_temporary_writes(session: &mut Session, claims: Claims) {
     session.client.handle().stop(StopReason::Terminate);
 }
 
-/// Aborts a staged transaction after a conflict. After any other rejection the abort would fail
-/// too, and is left to the background job.
+/// Aborts a staged large transaction if its commit was refused because of a conflict. After any
+/// other refusal, the abort would be refused too, so it is left to the background cleanup job.
 pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: &Refusal) {
     if !matches!(refusal, Refusal::Data { .. } | Refusal::Schema { .. } | Refusal::Fenced { .. }) {
         return;
@@ -108,8 +111,9 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// The information needed to revalidate the request against storage. `None` if revalidation is
-/// impossible, because some node may not write the lock log.
+/// Collects what is needed to check the request for conflicts in storage, in case its snapshot is
+/// too old for the adjudicators. Returns `None` if that check is impossible, because some node may
+/// not record what its commits locked.
 pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,

@@ -1,5 +1,5 @@
-//! Runs the statements of a locking transaction: a snapshot for each, table locks, waits and
-//! restarts.
+//! Runs the statements of a transaction in locking mode: takes each statement's snapshot and table
+//! locks, waits for locks, and restarts the statement when necessary.
 
 use std::sync::Arc;
 
@@ -38,8 +38,9 @@ use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
-/// The most keys and ranges that a READ COMMITTED transaction validates directly on the connection
-/// task at COMMIT. This also requires that the transaction is younger than a second.
+/// The maximum number of keys and ranges that COMMIT of a READ COMMITTED transaction checks for
+/// conflicts directly on the connection task. With more, or if the transaction is a second old or
+/// older, the check runs on a worker thread.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 /// Gives a READ COMMITTED transaction a snapshot with everything that was acknowledged so far.
@@ -57,8 +58,8 @@ pub(super) async fn refresh_snapshot(
     Ok(())
 }
 
-/// Brings the catalog up to the snapshot of a READ COMMITTED transaction, unless that has DDL of
-/// its own.
+/// Updates a READ COMMITTED transaction's catalog to the one at its current snapshot, unless the
+/// transaction has run DDL itself.
 pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
     let Some(mut timestamps) = transaction.timestamps() else { return Ok(()) };
     let (services, latest) = (&session.services, transaction.tau_start());
@@ -98,10 +99,10 @@ pub async fn catch_up_statement(
     replace_environment(session, environment).await.map(Some)
 }
 
-/// Moves the snapshot of a REPEATABLE READ or SERIALIZABLE transaction past concurrent DDL on a
-/// table that it is about to write, because that DDL would fail its COMMIT. Returns the new
-/// environment, or `None` if the transaction has already written, or has read something that has
-/// changed.
+/// Advances the snapshot of a REPEATABLE READ or SERIALIZABLE transaction past concurrent DDL on a
+/// table that it is about to write; otherwise its COMMIT would conflict with that DDL. Returns the
+/// new environment, or `None` if the transaction has already written, or has read something that
+/// has changed.
 async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,
@@ -183,7 +184,8 @@ async fn run_attempt(
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
     // If a function runs this query through a cursor, suspend the statement that called the
-    // function, so that undoing the query keeps that statement's writes.
+    // function. Then, if the query is undone for a restart, the calling statement's writes are
+    // kept.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
     let start = begin_attempt(
@@ -240,8 +242,9 @@ pub async fn lock_for_ddl(
     lock_relations(session, environment, &relations, Wait::Queue).await
 }
 
-/// Validates a READ COMMITTED transaction's earlier statements up to its last snapshot. The
-/// adjudicators validate the rest at commit.
+/// Checks a READ COMMITTED transaction for conflicts with the commits between each statement's
+/// snapshot and its last snapshot. The adjudicators check for conflicts after the last snapshot, at
+/// commit.
 pub(super) async fn validate_statements(
     session: &mut Session,
     transaction: &Arc<Transaction>,
@@ -275,8 +278,8 @@ pub(super) async fn validate_statements(
     for (since, tables) in tables {
         let mut probe =
             request_at(new_commit_id(session.services.clock.now().latest), since, Vec::new());
-        // Skip fresh tables: the only commits to them are this transaction's own rows that were
-        // committed ahead.
+        // Skip the tables that this transaction created: the only commits to them are its own rows
+        // that were committed ahead.
         let shared = tables.into_iter().filter(|table| !transaction.is_fresh_table(*table));
         probe.ranges.extend(shared.map(rows_of));
         if probe.ranges.is_empty() {

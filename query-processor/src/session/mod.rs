@@ -79,7 +79,8 @@ pub struct Session {
     pub functions: FunctionState,
     pub timer: StatementTimer,
     pub log: StatementLog,
-    /// The state with which the session arrived. The components hold the parts that change.
+    /// The state that the session had when it arrived at this query processor. The parts that can
+    /// change are kept up to date in the other fields of `Session`, not here.
     initial_state: Box<SessionState>,
     /// Reports changes of the session state to the node, which keeps a copy. Set only in a query
     /// processor child process.

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The longest execution that counts as short. Debug builds are ten times slower.
+/// The longest execution time for which a statement counts as short. The limit is ten times higher
+/// in debug builds, which are slower.
 const SHORT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10 } else { 1 });
 
 /// Decides whether one execution of a statement runs on the connection's thread or on a worker

@@ -19,7 +19,7 @@ use crate::execution::prepared::{self, Prepared};
 /// The cache is cleared when it holds this many patterns.
 const MAXIMUM_PATTERNS: Threshold = Threshold::new(64, 1..=8);
 
-/// The statement patterns that a session has seen.
+/// A session's cached plans, keyed by statement text with the constants replaced by parameters.
 #[derive(Default)]
 pub struct PlanCache(HashMap<Pattern, Entry>);
 
@@ -52,7 +52,8 @@ impl PlanCache {
         }
     }
 
-    /// Notes that the best plan for this pattern depends on its constants.
+    /// Marks this parameterized statement text as not cacheable, because its best plan depends on
+    /// its constants.
     pub fn reject(&mut self, pattern: Pattern) {
         self.0.insert(pattern, Entry::Uncacheable);
     }

@@ -29,7 +29,7 @@ pub struct Portal {
     pub is_cursor: bool,
     /// The number of rows returned so far, which is the cursor's position.
     pub position: u64,
-    /// The rows that a cursor has read.
+    /// The rows that a cursor has fetched so far.
     pub buffer: Option<CursorRows>,
     /// For `WHERE CURRENT OF`: the tables whose row keys are appended, as hidden columns, to each
     /// row of the cursor.

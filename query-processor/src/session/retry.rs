@@ -22,15 +22,16 @@ use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::session::client::Client;
 
-/// The most retries of one transaction. Each retry first joins the hot-key queue of the key that
-/// conflicted.
+/// The maximum number of retries of one transaction. Before each retry, the transaction queues for
+/// the row lock of the key that conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// How many retries caused by concurrent DDL use up as much of the retry budget as one ordinary
-/// retry. They are cheaper because each migration in a series may abort the same writer once.
+/// The cost of an ordinary retry in the retry budget. A retry caused by concurrent DDL costs only
+/// 1, because each migration in a series may abort the same writer once.
 const DDL_RETRIES: u32 = 10;
 
-/// The retry budget of one transaction, from which [`RetryState::take_cost`] is subtracted.
+/// The budget for the automatic retries of one transaction. Each retry uses up the amount that
+/// [`RetryState::take_cost`] returns.
 pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
 /// A transaction that begins within this time after its session lost a conflict is assumed to be
@@ -106,8 +107,9 @@ impl RetryState {
         self.conflict = Some((key, Instant::now()));
     }
 
-    /// Takes the key on which the session's last commit conflicted, if that was recent. The retry
-    /// joins that key's hot-key queue before it takes its snapshot.
+    /// Takes the key on which the session's last commit conflicted, if the conflict happened within
+    /// `RETRY_WINDOW`. The retried transaction queues for that key's row lock before it takes its
+    /// snapshot.
     pub fn take_conflict_key(&mut self) -> Option<Bytes> {
         let (key, at) = self.conflict.take()?;
         (at.elapsed() < RETRY_WINDOW).then_some(key)
@@ -117,7 +119,8 @@ impl RetryState {
         self.ddl_locks = Some((ids, Instant::now()));
     }
 
-    /// The table locks of recently rejected DDL. The retry leases them before it reads anything.
+    /// If the session's DDL was rejected recently, takes the ids of the table locks that it needed.
+    /// The retried transaction leases these locks before it reads anything.
     pub fn take_ddl_locks(&mut self) -> Option<BTreeSet<TableId>> {
         let (ids, rejected_at) = self.ddl_locks.take()?;
         (rejected_at.elapsed() < DDL_RETRY_WINDOW).then_some(ids)
@@ -127,7 +130,8 @@ impl RetryState {
         self.lost_to_ddl = lost_to_ddl;
     }
 
-    /// The part of [`RETRY_BUDGET`] that a retry of the last commit uses.
+    /// Returns how much of [`RETRY_BUDGET`] a retry of the failed commit uses up. A retry after a
+    /// conflict with DDL costs less than other retries. Resets `lost_to_ddl`.
     pub fn take_cost(&mut self) -> u32 {
         if std::mem::take(&mut self.lost_to_ddl) { 1 } else { DDL_RETRIES }
     }

@@ -45,8 +45,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && transaction.take_refreshes()
         && !session.portals.has_running()
     {
-        // Move the snapshot past the commits of the sessions that held a lock before this
-        // transaction got it, unless they changed something that this transaction has read.
+        // The transaction has waited for a lock. Advance the snapshot to include the commits of the
+        // lock's previous holders, unless they changed something that this transaction has read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
     }
@@ -54,8 +54,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     if environment.transaction.is_locking() {
         return Ok(environment);
     }
-    // A transaction that begins just after its session lost a conflict is probably the retry. Wait
-    // in the conflicting key's hot-key queue first.
+    // A transaction that begins just after its session lost a conflict is probably the retry of the
+    // failed one. So first queue for the row lock of the key that conflicted.
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {
         Box::pin(session.client.wait_for_lock(refresh_with_permits(&environment, &[key]))).await?;
     }
@@ -125,8 +125,9 @@ fn new_environment(
 ) -> SqlResult<Arc<StatementEnvironment>> {
     let (services, cell) = (Arc::clone(&session.services), Arc::clone(&session.cell));
     let block = session.block.get_mut().expect("a block is open");
-    // Update the privileges, unless the snapshot is current and was just taken: it then already
-    // includes every acknowledged change of privileges.
+    // Reload the privileges, so that the statement sees recent GRANTs and REVOKEs. Skip this if the
+    // snapshot was just taken and is not a historical or stale one, because it then already
+    // includes them.
     if !is_first || block.age() != Age::Now {
         block.refresh_privileges(&services)?;
     }
@@ -161,7 +162,8 @@ pub async fn reused_environment(session: &mut Session) -> SqlResult<Arc<Statemen
     }
 }
 
-/// Whether no running portal and no new temporary object depends on the transaction's catalog.
+/// Whether the transaction may switch to a newer catalog. It may not if it has a running portal or
+/// has run DDL on temporary objects, because these depend on its current catalog.
 pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool {
     block.get().is_some_and(|block| !block.defines_temporary()) && !portals.has_running()
 }
@@ -174,14 +176,15 @@ pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
         && transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start())
 }
 
-/// Declares that the client's statement uses no relation, so a function that it calls may replace
-/// the catalog.
+/// Declares that the client's statement uses no relation. A function that it calls may therefore
+/// switch the transaction to a newer catalog.
 pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironment) {
     environment.catalog_pin.set_free(!functions.is_active());
 }
 
-/// Moves the snapshot past the commits of the earlier holders of the transaction's advisory locks
-/// or, under READ COMMITTED, past all commits. No statement that uses relations may be running.
+/// After the transaction has taken advisory locks, advances its snapshot to include the commits of
+/// the locks' previous holders. Under READ COMMITTED, it advances the snapshot to include all
+/// commits. The caller must ensure that no running statement uses a relation.
 pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
     let Some((transaction, catalog)) =
         session.block.transaction().cloned().zip(session.block.catalog().cloned())

@@ -1,5 +1,5 @@
-//! The effects of a global database on a session: read-only errors on a standby, and paused commits
-//! on a primary.
+//! How replication between clusters affects a session: writes fail on a standby, and commits pause
+//! on a primary whose standbys lag too far.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ pub struct StateReporter {
     settings: Option<(u64, types::Oid)>,
     sequences: u64,
     temporary: u64,
-    /// The held cursors whose rows were already sent to the node, by name. The `Prepared`
+    /// The WITH HOLD cursors whose rows were already sent to the node, by name. The `Prepared`
     /// distinguishes a cursor from a later one of the same name.
     cursors: BTreeMap<String, Weak<Prepared>>,
 }
@@ -69,9 +69,9 @@ pub fn assume_state_reported(session: &mut Session) {
     }
 }
 
-/// Whether the node knows all temporary tables, and so discards their rows itself. A query
-/// processor process must leave that to the node, because it cannot distinguish a session that
-/// ends from one that moves.
+/// Whether all of the session's temporary tables have been reported to the node, which then
+/// discards their rows itself. A query processor process must leave that to the node, because it
+/// cannot tell whether a session is ending or moving to another process.
 pub fn node_tracks_temporary_tables(session: &Session) -> bool {
     let is_current =
         |reporter: &StateReporter| session.cell.temporary.since(reporter.temporary).1.is_none();
@@ -104,7 +104,8 @@ pub fn report_state(session: &mut Session) {
     reporter.slot.put(StateUpdate {
         taken,
         last_commit: session.block.last_commit(),
-        // The channel that sends the update to the node sets the number of commits.
+        // This is a placeholder. The channel that sends the update to the node fills in the number
+        // of commits.
         commits: 0,
         settings,
         prepared: session.prepared.take_changed(),
@@ -124,15 +125,15 @@ pub struct StateUpdate {
     /// query processor.
     pub taken: u64,
     pub last_commit: Timestamp,
-    /// The number of commits that the query processor process had submitted when it sent this
-    /// update. They include all commits of this session.
+    /// The total number of commits that the query processor process had submitted, for any session,
+    /// when it sent this update. Every commit of this session is among them.
     pub commits: u64,
     pub settings: Option<ChangedSettings>,
     /// The changed prepared statements. `None` marks a removed one.
     pub prepared: Vec<(String, Option<PreparedStatement>)>,
     pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
     pub temporary: Option<TemporaryState>,
-    /// All held cursors. A cursor that is missing from this list has been closed.
+    /// All WITH HOLD cursors. A cursor that is missing from this list has been closed.
     pub cursors: Vec<(String, CursorUpdate)>,
     pub unnamed_cursors: u64,
     pub random: u64,
@@ -193,8 +194,9 @@ impl StateUpdate {
     }
 }
 
-/// State shared between a session and its connection to the node. The session puts its state
-/// updates here, and reads the number of bytes that the connection has received.
+/// State shared between a session and the session's connection to the node. The session puts its
+/// state updates here for the connection to send, and reads from here how many bytes the connection
+/// has received.
 #[derive(Default)]
 pub struct Slot(Mutex<Inner>);
 

@@ -16,8 +16,8 @@ use crate::settings::ConnectionSettings;
 use crate::settings::logging::StatementClass;
 use crate::statistics::activity::LiveSession;
 
-/// Words that mark a statement whose constants may be secrets, also inside a function body or a
-/// misspelled statement.
+/// Words that suggest that a statement's constants may be secrets. They are matched anywhere in the
+/// text, so that they also cover function bodies and statements with syntax errors.
 const SENSITIVE_WORDS: [&str; 7] =
     ["passw", "secret", "crypt", "create role", "alter role", "create user", "alter user"];
 

@@ -1,4 +1,5 @@
-//! How a session takes table lock leases, and how its COMMIT waits for those of others.
+//! How a session takes DDL leases (expiring table locks that make writers wait), and how its COMMIT
+//! waits for the leases of other transactions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,22 +29,24 @@ use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
 use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
-/// The first and the longest interval between two polls of the leases.
+/// The initial and the maximum interval between two checks of whether another transaction's table
+/// lease has been released.
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
-/// How long even a NOWAIT request waits for a DDL lease. Leases are released in the background, so
-/// one may briefly outlast its transaction.
+/// How long even a NOWAIT request waits for another transaction's DDL lease (an expiring table
+/// lock). Leases are released in the background, so one may briefly outlast its transaction.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 const BARRIER_ATTEMPTS: usize = 10;
 
-/// Whether to wait if another transaction holds a lease.
+/// Whether to wait if another transaction holds a DDL lease (an expiring lock) on one of the
+/// tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
     UntilFree,
     No,
 }
 
-/// The result of asking for a DDL lease on tables.
+/// The result of requesting a DDL lease, which is an expiring lock on tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Locked {
     SameCatalog,
@@ -52,7 +55,8 @@ pub enum Locked {
     Busy,
 }
 
-/// Sleeps between polls, and ends the wait on a cancel or a timeout.
+/// Sleeps between checks of another transaction's table lease, and fails if the statement is
+/// cancelled or times out.
 struct Poller<'a> {
     environment: &'a StatementEnvironment,
     began: Instant,
@@ -79,8 +83,8 @@ impl Poller<'_> {
     }
 }
 
-/// Takes a DDL lease on the tables of `locks`, which makes their writers wait at COMMIT. If
-/// possible, moves the snapshot past the last commit of those writers.
+/// Takes a DDL lease, an expiring lock that makes writers wait at COMMIT, on the tables of `locks`.
+/// If possible, also advances the snapshot to include the last commits of those tables' writers.
 pub async fn lease_tables(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -88,8 +92,8 @@ pub async fn lease_tables(
     wait: Wait,
 ) -> SqlResult<Locked> {
     let ids = environment.transaction.tables.unleased(locks);
-    // Take no lease in a read-only transaction: it may be a historical read, whose snapshot must
-    // not move.
+    // Take no table lease in a read-only transaction. Taking one may advance the snapshot, and the
+    // transaction may be a historical read, whose snapshot must not move.
     if ids.is_empty()
         || environment.modes.is_read_only()
         || environment.transaction.is_snapshot_fixed()
@@ -99,7 +103,8 @@ pub async fn lease_tables(
     lease_ids(session, environment, ids, wait).await
 }
 
-/// Takes a DDL lease like [`lease_tables`], given the tables' lock ids.
+/// Like [`lease_tables`], takes a DDL lease (an expiring lock that makes writers wait at COMMIT),
+/// but is given the tables' lock ids.
 pub async fn lease_ids(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -150,7 +155,8 @@ pub async fn lease_ids(
     Ok(Locked::NewCatalog)
 }
 
-/// Whether nothing depends on the transaction's snapshot or catalog yet.
+/// Whether the transaction can start over with a new snapshot and catalog, because nothing that it
+/// has done depends on the current ones.
 fn can_restart(
     block: &BlockState,
     portals: &Portals,
@@ -164,15 +170,16 @@ fn can_restart(
         && !portals.has_running()
 }
 
-/// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it
-/// leases its tables.
+/// Whether DDL in a locking-mode transaction should also take a DDL lease, the expiring table lock
+/// that optimistic writers wait for. That is the case if such writers would otherwise be likely to
+/// abort it.
 pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
     transaction.is_locking()
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
 }
 
 /// Adds the table-level conflict checks to a commit request, and waits until no other transaction
-/// holds a DDL lease on the request's tables.
+/// holds a DDL lease (an expiring lock) on the request's tables.
 pub async fn order_against_ddl(
     session: &mut Session,
     transaction: &Transaction,
@@ -184,8 +191,9 @@ pub async fn order_against_ddl(
         return Ok(());
     }
     metrics::counter!("quorate_table_lock_waits_total").increment(1);
-    // Release the hot-key permits before waiting for the DDL lease. The lease's holder may be
-    // queued for those keys, which would be a deadlock.
+    // Release the row locks that were taken on contended keys before waiting for another
+    // transaction's DDL lease (its expiring table lock). The lease's holder may be queued for those
+    // keys, which would be a deadlock.
     transaction.locks.release_permits();
     let environment = Box::pin(statement_environment(session)).await?;
     let mut poller = Poller::new(&environment);
@@ -195,7 +203,8 @@ pub async fn order_against_ddl(
     Ok(())
 }
 
-/// Prepares the retry of a refused commit, and adds advice to the error of DDL.
+/// Records in `retry` why a commit was refused, for the transaction's retry. Returns `error`, with
+/// a hint added if the transaction's DDL lost a conflict.
 pub fn note_refusal(
     block: &BlockState,
     retry: &mut RetryState,
@@ -216,8 +225,9 @@ pub fn note_refusal(
     )
 }
 
-/// Whether the commit must wait: another transaction holds a DDL lease on one of its tables, or an
-/// online rewrite is about to replace the rows of one.
+/// Whether the commit must wait for DDL. It must if another transaction holds a DDL lease (an
+/// expiring lock) on one of the commit's tables, or if an online table rewrite is about to replace
+/// the rows of one of them.
 fn must_wait(
     services: &Services,
     catalog: &Catalog,
@@ -238,7 +248,8 @@ fn must_wait(
     Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
 }
 
-/// A commit request without writes that claims the table lock ids `ids`, as DDL does.
+/// A commit request without writes that marks the table lock ids `ids` as changed, as DDL does.
+/// Once it commits, concurrent writers of those tables conflict with it.
 fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     CommitRequest {
         id: TransactionId(Uuid::now_v7()),
@@ -251,9 +262,10 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     }
 }
 
-/// Commits a transaction that writes no rows but claims the table lock ids `ids`, and returns its
-/// timestamp. From then on, only transactions that have seen the DDL lease can commit on those
-/// tables. Returns `None` if every try fails.
+/// Commits a transaction that writes no rows but conflicts, like DDL, with concurrent users of the
+/// table lock ids `ids`. The caller has a DDL lease (an expiring lock) on these ids; after this
+/// commit, only transactions whose snapshot includes the lease can commit on those tables. Returns
+/// the commit timestamp, or `None` if every attempt fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
@@ -264,11 +276,13 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
     Ok(None)
 }
 
-/// Commits a [`barrier`] that also validates the transaction: returns `None` unless the catalog and
-/// everything that the transaction has read are unchanged at the barrier's timestamp.
+/// Like [`barrier`], commits a request without writes that aborts concurrent writers of the tables
+/// `ids`. The same commit also checks that the catalog and everything this transaction has read are
+/// unchanged; if not, the result is `None`.
 ///
-/// The barrier and the validation must be one commit. A separate barrier would abort this
-/// transaction too if its snapshot could not then be moved past that barrier.
+/// Both must happen in one commit. If the writers were aborted by a separate commit, and this
+/// transaction's snapshot could not then advance past it, that commit would abort this transaction
+/// too.
 async fn validating_barrier(
     environment: &StatementEnvironment,
     ids: &BTreeSet<TableId>,
@@ -276,9 +290,9 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // The refusal means that an earlier DDL transaction's claim already conflicts with this
-        // snapshot. So it does no further harm to commit the barrier on its own, and then to
-        // validate in a second commit.
+        // The refusal means that this snapshot already conflicts with an earlier DDL transaction.
+        // So it does no further harm to use two commits: one that aborts the concurrent writers,
+        // and then one that checks that this transaction's reads are unchanged.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

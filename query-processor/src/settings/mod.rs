@@ -54,11 +54,11 @@ pub enum Context {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Applied,
-    /// Values that would change behaviour are rejected.
+    /// The parameter can be set, but only to values that would not change Quorate's behaviour.
     Restricted,
     /// Accepted and shown, but it controls something that Quorate does not have.
     Ignored,
-    /// SET is rejected.
+    /// The parameter cannot be changed: SET fails.
     ReadOnly,
 }
 
@@ -88,8 +88,9 @@ pub struct ConnectionSettings {
 /// The settings for the session's user and role. `RESET ALL` and `pg_settings` omit them.
 pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "role", "is_superuser"];
 
-/// The OID of the role in `session_authorization`, whose name may be reused by another role.
-/// Clients cannot set it, because it is neither a known nor a custom name.
+/// The name of an internal setting that holds the OID of the `session_authorization` role. The OID
+/// is kept because the role's name may later be reused by another role. Clients cannot set it,
+/// because it is neither a built-in setting nor a valid custom name.
 pub const SESSION_USER_OID: &str = "session_user_oid";
 
 /// Looks up a setting, ignoring case.
@@ -171,7 +172,7 @@ pub enum Concurrency {
     Optimistic,
     /// Locking mode, with one snapshot for the whole transaction.
     Locking,
-    /// Locking, with a snapshot for each statement.
+    /// Locking mode, with a new snapshot for each statement.
     ReadCommitted,
 }
 
@@ -260,7 +261,8 @@ impl Settings {
         }
     }
 
-    /// Whether the session connected through the reader address, or the cluster is not the primary.
+    /// Whether the session may only read, because it connected through the endpoint's reader
+    /// address or because the cluster is a standby.
     pub fn reads_only(&self) -> bool {
         self.is_on("in_hot_standby")
     }
@@ -597,7 +599,8 @@ pub fn rows(current: &Settings) -> Vec<SettingRow> {
 pub const MODES: [&str; 3] =
     ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
-/// The mode that a `default_transaction_*` setting is the default of.
+/// Maps a `default_transaction_*` setting to the corresponding `transaction_*` setting. Returns
+/// `None` for any other name.
 pub fn mode_defaulted_by(setting: &str) -> Option<&str> {
     setting.strip_prefix("default_").filter(|mode| MODES.contains(mode))
 }

@@ -56,7 +56,8 @@ pub fn parse_bool(value: &str) -> Option<bool> {
     }
 }
 
-/// Whether `unit` is a memory unit, and its size in bytes or microseconds.
+/// Returns whether `unit` is a memory unit rather than a time unit, and its size in bytes or
+/// microseconds respectively.
 fn unit_factor(unit: &str) -> Option<(bool, f64)> {
     Some(match unit {
         "B" => (true, 1.0),
@@ -166,7 +167,8 @@ fn canonical_enum(setting: &Setting, values: &[&str], value: &str) -> SqlResult<
             return Ok(word.to_owned());
         }
     }
-    // PostgreSQL reports the name as the client wrote it, which is normally in lower case.
+    // Show the parameter's name in lower case. PostgreSQL reports it as the client wrote it, which
+    // is normally in lower case.
     let message = format!(
         "invalid value for parameter \"{}\": \"{value}\"",
         setting.name.to_ascii_lowercase()
@@ -195,8 +197,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
                 false => Err(invalid(setting, &value)),
             }
         }
-        // Only built-in configurations are qualified here. The name of a user-defined one is kept
-        // as it is, and resolved when it is used.
+        // Add `pg_catalog.` only to the name of a built-in text search configuration. The name of a
+        // user-defined one is kept as it is, and resolved when it is used.
         "default_text_search_config" => {
             let is_built_in = value == "simple"
                 || functions::bodies::text_search::LANGUAGES

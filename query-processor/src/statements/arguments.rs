@@ -70,7 +70,7 @@ impl Arguments {
     }
 }
 
-/// The planned statement that a utility statement wraps.
+/// The query or DML statement inside EXPLAIN, DECLARE or CREATE TABLE AS.
 pub(super) fn inner_query(statement: &Statement) -> Option<Statement> {
     match statement {
         Statement::Explain(explain) => inner_query(&explain.statement),

@@ -104,8 +104,8 @@ pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResul
     let mut portal =
         session.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
     if !portal.is_cursor {
-        // Earlier Execute messages may have advanced this portal without buffering its rows. Start
-        // with an empty buffer, and count those rows as evicted.
+        // Earlier Execute messages may have fetched rows from this portal without buffering them.
+        // Start with an empty buffer, and treat those rows as already evicted from it.
         portal.buffer = Some(CursorRows {
             is_window: true,
             evicted: portal.position as i64,
@@ -199,8 +199,8 @@ async fn read_rows(
     Ok(())
 }
 
-/// Opens a cursor for a function, over rows read at `snapshot`. The reply carries the cursor's name
-/// as the name of its only column.
+/// Opens a cursor on behalf of a function, over rows read at `snapshot`. The returned `Rows` has
+/// one column, whose name is the name of the cursor.
 pub fn open_for_function(
     session: &mut Session,
     opened: NewCursor,

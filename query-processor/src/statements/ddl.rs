@@ -65,8 +65,8 @@ pub(super) async fn run_ddl(
             .await
             .map(UtilityResult::Tag);
     }
-    // Fire the BEFORE triggers now that TRUNCATE has passed its checks. They may run DDL, so the
-    // TRUNCATE is evaluated again afterwards.
+    // TRUNCATE has passed its checks, so fire its BEFORE triggers now. The triggers may run DDL, so
+    // evaluate the TRUNCATE again afterwards.
     effects.notices.into_iter().for_each(|notice| session.cell.notice(notice));
     let tables = with_triggers.clone();
     run_blocking(session, move || truncate::before(&environment, &tables)).await?;
@@ -82,8 +82,8 @@ pub(super) async fn run_ddl(
     Ok(answer)
 }
 
-/// The error for DDL in a read-only transaction. It names the command tag, which is known only
-/// after evaluating the statement.
+/// The error for DDL in a read-only transaction. The message contains the statement's command tag,
+/// so the statement's effects are computed here just to learn that tag.
 async fn read_only_ddl_error(session: &mut Session, statement: &Statement) -> SqlError {
     let has_effects = matches!(statement, Statement::DropDatabase(_));
     let tag = match statement_environment(session).await {
@@ -98,8 +98,8 @@ async fn read_only_ddl_error(session: &mut Session, statement: &Statement) -> Sq
     crate::transaction::read_only_error(&tag)
 }
 
-/// Evaluates a DDL statement, and leases its tables unless background jobs will do its work on
-/// rows.
+/// Computes the effects of a DDL statement. Also takes a DDL lease (an expiring lock) on the
+/// affected tables, unless background jobs will process their rows.
 async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResult<PlannedDdl> {
     loop {
         let environment = statement_environment(session).await?;
@@ -118,8 +118,9 @@ async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResul
             Some(_) => Vec::new(),
             None => jobs_for(session, statement, &environment, &effects)?,
         };
-        // DDL that is the only statement of its transaction and scans few rows first runs without a
-        // DDL lease. If that fails, its retry takes the lease.
+        // If the DDL is the only statement of its transaction and scans few rows, first try it
+        // without a DDL lease (an expiring lock that makes writers wait). If the commit then fails,
+        // the retry takes the lease.
         let must_lease = !is_sole_statement(session)
             || locking_ddl_needs_lease(&mut session.retry, &environment.transaction);
         if jobs.is_empty() && (must_lease || scans_many_rows(&environment, &effects)?) {

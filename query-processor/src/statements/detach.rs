@@ -1,8 +1,9 @@
 //! `DETACH PARTITION … CONCURRENTLY`, in two transactions.
 //!
 //! The first transaction commits the new definitions without excluding writers. The second waits
-//! for the writers of the detached table and then claims that table at COMMIT. Thus no transaction
-//! with the old definitions can commit rows to it after the statement has returned.
+//! for the writers of the detached table, and then makes a commit that aborts any writers that
+//! remain. Thus no transaction that uses the old definitions can commit rows to that table after
+//! the statement has returned.
 
 use std::sync::Arc;
 
@@ -50,8 +51,9 @@ async fn exclude_earlier_writers(session: &mut Session, table: Oid) -> SqlResult
             let message = "could not exclude the writers of the detached partition";
             return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
         };
-        // Writers that wait for the table lock must get a snapshot after the barrier commit at
-        // `tau`, or they would conflict with that commit.
+        // The empty commit at `tau` has aborted the table's earlier writers. Writers that are
+        // waiting for the table lock must get a snapshot that includes this commit, or they would
+        // conflict with it too.
         transaction.locks.raise_horizon(tau);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
         session.block.advance_last_commit(tau);

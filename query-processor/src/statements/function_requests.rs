@@ -16,7 +16,8 @@ use crate::session::snapshot::{catch_up_with_locks, statement_environment};
 use crate::statements::cursors::{close_cursor, fetch_for_function, open_for_function};
 use crate::statements::{UtilityResult, run_utility};
 
-/// Serves one request of a function that the connection task is waiting for.
+/// Serves one request, such as a utility statement, from a running function. The connection task
+/// calls this while it waits for the function to finish.
 pub fn serve_function_request(
     session: &mut Session,
     request: Request,

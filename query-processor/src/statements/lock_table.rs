@@ -35,7 +35,8 @@ use crate::session::table_locks::{Locked, Wait, lease_tables};
 use crate::statements::{UtilityResult, tag};
 use crate::transaction::table_locks::TableLock;
 
-/// The claim that the adjudicators check at COMMIT for this lock mode.
+/// The table-level conflict check that the adjudicators make at COMMIT for a table locked in
+/// `mode`.
 fn schema_use(mode: LockMode, table: TableId) -> Option<SchemaUse> {
     Some(match mode {
         LockMode::AccessShare | LockMode::RowShare => return None,
@@ -153,8 +154,9 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
         }
         let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
         let locks: Vec<TableLock> = locks.collect();
-        // Only one transaction can lease a table, but several may hold SHARE. So a SHARE lock
-        // continues without a lease if the table is already leased.
+        // Only one transaction can hold a table's DDL lease (an expiring exclusive lock), but
+        // several may hold a SHARE lock. So LOCK TABLE in SHARE mode continues without the lease if
+        // another transaction has it.
         let is_shared = lock.mode == LockMode::Share;
         let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
         match lease_tables(session, &environment, &locks, wait).await? {
@@ -178,9 +180,10 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
     }
 }
 
-/// Enforces LOCK TABLE in SHARE or SHARE UPDATE EXCLUSIVE mode at COMMIT, without treating the lock
-/// as a change of the table's definition. Such a change would abort other holders of SHARE, and the
-/// writers that SHARE UPDATE EXCLUSIVE allows.
+/// Adds the conflict checks with which COMMIT enforces LOCK TABLE in SHARE or SHARE UPDATE
+/// EXCLUSIVE mode. Unlike DDL, these locks must not count as a change of the table's definition.
+/// That would abort other holders of a SHARE lock, and writers that a SHARE UPDATE EXCLUSIVE lock
+/// allows.
 fn claim_without_excluding(
     environment: &StatementEnvironment,
     relations: &[Arc<Relation>],

@@ -41,8 +41,8 @@ fn build(statement: &Statement) -> IndexBuild {
     }
 }
 
-/// Whether the statement changes more than the one index or constraint that a failed job would
-/// undo.
+/// Whether the statement changes anything besides one index or constraint. If a background job
+/// fails, it undoes only its own index or constraint.
 fn has_further_effects(statement: &Statement) -> bool {
     let Statement::AlterTable(alter) = statement else { return false };
     alter.actions.len() > 1 || matches!(alter.actions[..], [AlterTableAction::AddColumn { .. }])
@@ -71,17 +71,17 @@ pub fn check_index_build(session: &Session, create: &CreateIndex) -> SqlResult<(
     ))
 }
 
-/// The background jobs that do all of the statement's work on rows. Jobs are used on request
-/// (CONCURRENTLY or ASYNC) or for a large table. If the list is empty, the transaction does the
-/// work.
+/// Returns the background jobs that will process existing rows for a DDL statement, for example to
+/// build an index. Jobs are used on request (CONCURRENTLY or ASYNC) or for a large table. If the
+/// list is empty, the statement's own transaction processes the rows.
 pub fn jobs_for(
     session: &Session,
     statement: &Statement,
     environment: &StatementEnvironment,
     effects: &DdlEffects,
 ) -> SqlResult<Vec<Job>> {
-    // In locking mode, DDL without CONCURRENTLY or ASYNC uses no background job. Writers wait for
-    // the statement's table lock, and a job's commits would abort them.
+    // In locking mode, DDL without CONCURRENTLY or ASYNC uses no background job. Other writers are
+    // waiting for this statement's table lock, and the job's commits would abort them.
     let holds_locks =
         environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
     if !is_sole_statement(session) || holds_locks {
@@ -118,7 +118,7 @@ pub fn jobs_for(
             _ => return Ok(Vec::new()),
         };
         let Some(relation) = catalog.relation(table) else { return Ok(Vec::new()) };
-        // A job cannot see a temporary table.
+        // Use no background job for a temporary table, because only its own session can see it.
         if relation.is_temporary() {
             return Ok(Vec::new());
         }

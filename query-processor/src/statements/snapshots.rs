@@ -29,7 +29,8 @@ pub async fn import_snapshot(session: &mut Session, name: &str) -> SqlResult<Uti
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     };
     block.set_age(Age::At(tau));
-    // Taking the snapshot pins it, so the exporting transaction may end.
+    // Take the snapshot now. That pins its row versions in storage, so the exporting transaction is
+    // free to end.
     statement_environment(session).await?.transaction.fix_snapshot();
     tag("SET")
 }

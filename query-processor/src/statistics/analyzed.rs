@@ -265,7 +265,7 @@ mod tests {
         assert_eq!((read.stamp, read.times, read.statistics.rows), (7, times, 1e9));
         let column = &read.statistics.columns[0];
         assert_eq!((column.attribute, column.width, column.correlation), (3, 7.5, -1.0));
-        // The large value is left out.
+        // The value that exceeds the size limit was omitted from the encoded statistics.
         assert_eq!(format!("{:?}", column.most_common), r#"[(Text("often"), 0.5)]"#);
         assert_eq!(column.histogram.len(), 3);
         let without_large =

@@ -76,8 +76,9 @@ impl Groups {
         self.sizes[self.group[row] as usize]
     }
 
-    /// The degree of a functional dependency: the fraction of rows whose group is not split by the
-    /// additional column of `finer`.
+    /// The degree of a functional dependency, as in PostgreSQL's extended statistics. `finer`
+    /// groups the same rows by one more column. The result is the fraction of rows whose group has
+    /// only one value in that column.
     fn dependency_degree(&self, finer: &Groups) -> f64 {
         let rows = self.group.len();
         let whole = (0..rows).filter(|row| self.size(*row) == finer.size(*row)).count();
@@ -136,8 +137,8 @@ pub fn gather_expression(
     }
 }
 
-/// The statistics of one object, from a sample of a table with `total` rows; `None` if its target
-/// is zero.
+/// Computes the extended statistics of one CREATE STATISTICS object from the sample `rows` of a
+/// table with `total` rows. Returns `None` if the object's statistics target is zero.
 pub fn gather(
     statistics: &ExtendedStatistics,
     relation: &Relation,

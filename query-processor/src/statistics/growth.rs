@@ -1,10 +1,11 @@
-//! How far tables have grown since their last ANALYZE, for estimates and to replace cached plans.
+//! Tracks how much tables have grown since their last ANALYZE, to improve row estimates and to
+//! invalidate cached plans.
 //!
-//! There are two sources. Statements report the rows that they insert and delete, committed or not,
-//! which covers a transaction that fills a table. Full scans report the rows that they read, which
-//! covers writes by other processes and nodes: a plan that has become slow because it scans a grown
-//! table thus invalidates itself. A rollback is not subtracted, since an overestimate only favours
-//! indexes.
+//! The counts have two sources. Statements report the rows that they insert and delete, committed
+//! or not, which covers a transaction that fills a table. Full scans report the rows that they
+//! read, which covers writes by other processes and nodes: a plan that has become slow because it
+//! scans a grown table thus invalidates itself. A rollback is not subtracted, since an overestimate
+//! only favours indexes.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -36,12 +37,14 @@ struct Growth {
     /// The row count of the last ANALYZE, as last reported by the planner.
     analyzed: AtomicI64,
     added: AtomicI64,
-    /// The value of `added` at which the table has outgrown the oldest of its cached plans.
+    /// The value of `added` (the rows added since ANALYZE) at which the table's oldest cached plan
+    /// becomes out of date.
     outdated_at: AtomicI64,
 }
 
 impl TableGrowth {
-    /// A counter that changes when any table has outgrown its cached plans.
+    /// A counter that changes whenever a table has grown so much that its cached plans are out of
+    /// date.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
@@ -69,8 +72,8 @@ impl TableGrowth {
     /// Records the number of rows that a full scan read.
     pub fn note_scanned(&self, table: Table, rows: i64) {
         self.with(table, |growth| {
-            // `growth.analyzed`, the row count from the statistics, is set only if a statement on
-            // the table was planned since the last ANALYZE.
+            // Skip the table if no statement on it was planned since the last ANALYZE, because
+            // `growth.analyzed` (the row count from the statistics) is not set then.
             if growth.outdated_at.load(Ordering::Relaxed) != NO_PLAN {
                 let added = rows - growth.analyzed.load(Ordering::Relaxed);
                 growth.added.fetch_max(added, Ordering::Relaxed);

@@ -170,7 +170,8 @@ impl Usage {
         let place = EVICTION_BATCH.min(calls.len().saturating_sub(1));
         let least = if calls.is_empty() { 0 } else { *calls.select_nth_unstable(place).1 };
         let before = self.statements.len();
-        // Evicts all statements below the threshold, then as many at the threshold as needed.
+        // Evict all statements with fewer than `least` calls, and then those with exactly `least`
+        // calls until `EVICTION_BATCH` are gone.
         self.statements.retain(|_, counters| counters.0.lock().calls >= least);
         let mut left = EVICTION_BATCH.saturating_sub(before - self.statements.len());
         self.statements.retain(|_, counters| {

@@ -26,8 +26,8 @@ impl BufferedWrite {
             return BufferedWrite { deltas, ..self };
         }
         let class = stronger(before.class, self.class).map(|class| match class {
-            // The merged write replaces the whole row, so it is no longer a delta. Without a value,
-            // the class `Delta` stands for a FOR SHARE lock and is kept.
+            // The merged write replaces the whole row, so its class changes from `Delta` to an
+            // ordinary update. A `Delta` without a value is a FOR SHARE lock, and keeps its class.
             ConflictClass::Delta if self.value.is_some() => ConflictClass::NonKeyUpdate,
             other => other,
         });
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_delta_sum_becomes_a_non_key_update() {
+    fn buffered_deltas_whose_sum_exceeds_the_limit_become_an_ordinary_update() {
         let both = added(1, 1).after(Some(&added(1, MAXIMUM_DELTA)));
         assert!(both.deltas.is_empty());
         assert_eq!(both.class, Some(ConflictClass::NonKeyUpdate));

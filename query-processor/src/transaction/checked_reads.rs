@@ -27,8 +27,8 @@ pub fn check_key(
     if at(snapshot)? == at(horizon)? { Ok(()) } else { Err(stale_read()) }
 }
 
-/// Opens a scan. If `horizon` is given, the same rows are also read at that timestamp, and the scan
-/// fails with 40001 if they differ.
+/// Opens a scan. If the later timestamp `horizon` is given, the same range is also read at that
+/// timestamp, and the scan fails with 40001 if the rows differ.
 pub fn scan(
     storage: &dyn ReadStorage,
     request: ScanRequest,
@@ -39,8 +39,9 @@ pub fn scan(
     Ok(Box::new(CheckedScan { at_snapshot: Some(storage.scan(request)?), at_horizon }))
 }
 
-/// A scan that reads the same range at the snapshot and at the advisory lock horizon, and fails if
-/// the rows differ. Each cursor is `None` once it is exhausted.
+/// A scan that reads the same range at two timestamps, and fails if the rows differ. One is the
+/// snapshot; the other includes the commits of the previous holders of the transaction's advisory
+/// locks. Each cursor is `None` once it is exhausted.
 struct CheckedScan {
     at_snapshot: Option<Box<dyn ScanCursor>>,
     at_horizon: Option<Box<dyn ScanCursor>>,
@@ -70,8 +71,9 @@ impl ScanCursor for CheckedScan {
             self.at_snapshot = None;
         }
         let more = self.at_snapshot.is_some();
-        // When the scan at the snapshot has ended, read one more row at the horizon, to detect rows
-        // that were added after its last row.
+        // Check that a second scan at a later timestamp (`at_horizon`) returns the same rows. When
+        // the scan at the snapshot has ended, read one more row from the second scan, to detect
+        // rows that were added after the last one.
         let count = rows.len() - start + usize::from(!more);
         if take(&mut self.at_horizon, count)? != rows[start..] {
             return Err(ReadError::Filter(Box::new(stale_read())));

@@ -12,9 +12,10 @@ impl Transaction {
         self.inner.lock().schema.clone()
     }
 
-    /// Records the id of a *probe*: a request that is submitted before the commit to validate part
-    /// of the transaction. If a probe is refused as too old, some shards hold its keys for a while,
-    /// and the commit must not mistake that for a conflict.
+    /// Records the id of a *probe*: a commit request without writes that is submitted before COMMIT
+    /// to check part of this transaction for conflicts. If a probe is refused as too old, the
+    /// shards that voted yes keep its keys fenced for a while. The real commit must not mistake
+    /// these fences for a conflict.
     pub fn note_probe(&self, id: TransactionId) {
         self.inner.lock().probes.push(id);
     }
@@ -23,8 +24,8 @@ impl Transaction {
         self.inner.lock().probes.clone()
     }
 
-    /// Moves all writes and checks that are not staged into a commit request. No statement may be
-    /// running.
+    /// Moves the transaction's writes and conflict checks into a commit request, except those
+    /// already staged as a large transaction. The caller must ensure that no statement is running.
     pub fn commit_request(&self) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
@@ -56,8 +57,9 @@ impl Transaction {
         // ahead, having mistaken them for the leftovers of a dead session.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
-            // A FOR SHARE lock (class `Delta`) already detects changes to its key. Drop the key's
-            // read check, which would conflict with the FOR SHARE locks of other transactions.
+            // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove
+            // the key's SERIALIZABLE read check, which would conflict with the FOR SHARE locks of
+            // other transactions.
             for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {
                 inner.read_keys.remove(&shared.key);
             }

@@ -16,7 +16,8 @@ use crate::transaction::held_locks::LockMark;
 use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
 use crate::transaction::{Inner, Mark, Transaction};
 
-/// A position in a transaction's row locks and read timestamps, to which a rollback can return.
+/// A saved position in the transaction's list of row locks, and in its READ COMMITTED
+/// conflict-check records, to which a rollback can return.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConcurrencyMark {
     locks: LockMark,
@@ -38,7 +39,8 @@ impl Transaction {
         self
     }
 
-    /// Whether writes and statements take locks.
+    /// Whether the transaction runs in locking mode, in which its statements take row and table
+    /// locks.
     pub fn is_locking(&self) -> bool {
         self.is_locking
     }
@@ -47,18 +49,20 @@ impl Transaction {
         self.timestamps.is_some()
     }
 
-    /// Whether the transaction would behave differently at this isolation level.
+    /// Whether switching to the isolation level `level` would change the transaction's behaviour.
     pub fn differs_from_level(&self, level: &str) -> bool {
         (level == "serializable") != self.serializable
             || self.is_locking && level.starts_with("read ") != self.is_read_committed()
     }
 
-    /// `None` unless the transaction is READ COMMITTED.
+    /// The timestamps from which COMMIT checks each key, range and table for conflicts. `None`
+    /// unless the transaction is READ COMMITTED.
     pub(crate) fn timestamps(&self) -> Option<MutexGuard<'_, ReadTimestamps>> {
         self.timestamps.as_ref().map(|timestamps| timestamps.lock())
     }
 
-    /// Whether other transactions can use the key.
+    /// Whether other transactions can access the key. They cannot if it is in a temporary table, or
+    /// in a table or index that this transaction created.
     pub(crate) fn is_shared(&self, key: &[u8]) -> bool {
         !is_temporary(key) && !is_fresh(&self.inner.lock(), key)
     }
@@ -72,8 +76,9 @@ impl Transaction {
         }
     }
 
-    /// Under READ COMMITTED, moves the snapshot forward to `tau`, which storage has reached. Each
-    /// move adds work to COMMIT, so the snapshot stays if nothing was committed in between.
+    /// Under READ COMMITTED, advances the snapshot to `tau`; storage must have reached `tau`. Each
+    /// advance adds work to COMMIT, so the snapshot is left unchanged if nothing has been committed
+    /// since it was taken.
     pub(crate) fn read_up_to(&self, tau: Timestamp) {
         if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
             && self.storage.changed_at() > self.tau_start()
@@ -82,16 +87,16 @@ impl Transaction {
         }
     }
 
-    /// Under READ COMMITTED, stops the snapshot from moving. The current snapshot becomes the
-    /// `tau_start` of the commit.
+    /// Under READ COMMITTED, stops the snapshot from advancing any further. The current snapshot
+    /// becomes the `tau_start` of the commit.
     pub(crate) fn seal(&self) {
         if let Some(mut timestamps) = self.timestamps() {
             timestamps.seal();
         }
     }
 
-    /// Under READ COMMITTED, spills the timestamps of the transaction's claims to `directory` if
-    /// they take too much memory.
+    /// Under READ COMMITTED, the transaction records a timestamp for each key and range that COMMIT
+    /// must check. This moves those records to a file in `directory` if they take too much memory.
     pub(crate) fn spill_timestamps(&self, directory: &Path) -> SqlResult<()> {
         self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }

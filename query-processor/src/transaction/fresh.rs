@@ -42,8 +42,8 @@ struct Creation {
     undo: usize,
 }
 
-/// The batches of rows that one step has committed ahead, with the commit timestamps of the first
-/// and the last batch.
+/// The batches of rows that were committed ahead during one step (like PostgreSQL's command id),
+/// with the commit timestamps of the first and the last batch.
 struct Batches {
     step: Step,
     /// The nesting depth of the statement that committed the batches: the number of calling
@@ -58,7 +58,8 @@ pub(super) struct Fresh {
     /// The tables and indexes that the transaction has created, keyed by their key prefix: 4 bytes
     /// for a table, 6 for an index.
     created: BTreeMap<Vec<u8>, Creation>,
-    /// The batches of rows that were committed ahead, grouped by step, oldest first.
+    /// The batches of rows that were committed ahead, oldest first, with one entry for each step
+    /// (like PostgreSQL's command id).
     batches: Vec<Batches>,
     /// The key prefixes of the tables and indexes that hold rows committed ahead. Those rows are
     /// garbage if the transaction does not commit.
@@ -85,8 +86,8 @@ impl Fresh {
         self.created.remove(prefix);
     }
 
-    /// Yields the fresh table that contains `key`, if any, and then the fresh index that contains
-    /// it, if any.
+    /// Yields the table that contains `key` if this transaction created it, and then the index that
+    /// contains `key` if this transaction created it.
     fn containing<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Creation)> {
         [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(move |length| {
             let prefix = key.get(..length)?;
@@ -101,8 +102,8 @@ impl Fresh {
     }
 
     /// The timestamp at which to read `key` from storage, so that the read sees only the rows that
-    /// steps before `below` have committed ahead. `None` if the key is not in a fresh table or
-    /// index.
+    /// were committed ahead before step `below` (like PostgreSQL's command id). `None` if the key
+    /// is not in a table or index that this transaction created.
     pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
         let (_, creation) = self.containing(key).next()?;
         let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
@@ -113,8 +114,9 @@ impl Fresh {
         Some(tau.max(creation.snapshot))
     }
 
-    /// Whether the row `key` was inserted by a batch that was committed ahead in step `since` or
-    /// later, by a statement whose nesting depth satisfies `is_wanted`.
+    /// Whether the row `key` was inserted and committed ahead by a statement whose nesting depth
+    /// satisfies `is_wanted`. Only writes from step `since` on count; steps are like PostgreSQL's
+    /// command ids.
     pub fn was_written(
         &self,
         storage: &dyn ReadStorage,
@@ -160,9 +162,9 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Takes the running statement's inserts into fresh tables, if they amount to `at_least` bytes,
-    /// and returns the request that commits them ahead. Keys that the transaction has written
-    /// before stay in the write set.
+    /// Removes from the write set the running statement's inserts into tables that this transaction
+    /// created, if they amount to `at_least` bytes. Returns the request that commits them ahead.
+    /// Keys that the transaction has written before stay in the write set.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -189,13 +191,13 @@ impl Transaction {
         one_per_index(writes).all(|key| inner.fresh.is_created_since(key, handler_position(&inner)))
     }
 
-    /// Builds the request that commits `writes` to fresh tables and indexes ahead of the
-    /// transaction. The writes must be in ascending key order.
+    /// Builds the request that commits `writes` ahead, into tables and indexes that this
+    /// transaction created. The writes must be in ascending key order.
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
-        // The statement can no longer wait for a hot key, because that requires undoing it, and a
-        // committed batch cannot be undone.
+        // From now on the statement cannot queue for a contended key. Queueing requires undoing the
+        // statement, and rows that were committed ahead cannot be undone.
         inner.hot_keys = None;
         for key in one_per_index(&writes) {
             let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
@@ -208,8 +210,8 @@ impl Transaction {
         request_at(TransactionId(uuid::Uuid::now_v7()), self.storage.watermark(), writes)
     }
 
-    /// Records that a batch of rows, which the current step committed ahead, became visible at
-    /// `tau`.
+    /// Records that the running statement has committed a batch of rows ahead, and that the batch
+    /// became visible at `tau`.
     pub fn bulk_committed(&self, tau: Timestamp) {
         let inner = &mut *self.inner.lock();
         let (step, depth) = (inner.step, inner.frames.depth());
@@ -227,8 +229,8 @@ impl Transaction {
         let inner = self.inner.lock();
         let since = inner.fresh.batches.first()?.first;
         let mut probe = request_at(TransactionId(uuid::Uuid::now_v7()), since, Vec::new());
-        // Use the class `Read`, so that the probe does not conflict with the transaction's own
-        // commit afterwards.
+        // Use the conflict class `Read`, so that this preliminary request does not conflict with
+        // the transaction's real commit that follows.
         probe.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Read));
         (since < tau_start && !probe.checks.is_empty()).then_some(probe)
     }
@@ -270,7 +272,8 @@ impl Transaction {
         flushed.iter().filter(|prefix| !created.contains_key(*prefix)).cloned().collect()
     }
 
-    /// The prefixes of all fresh tables and indexes, ascending.
+    /// The key prefixes of all tables and indexes that this transaction created, in ascending
+    /// order.
     pub fn private_prefixes(&self) -> Vec<Vec<u8>> {
         self.inner.lock().fresh.created.keys().cloned().collect()
     }

@@ -33,14 +33,15 @@ pub struct GuardMark {
 #[derive(Default)]
 pub struct Guards {
     all: Vec<Guard>,
-    /// The `Guard::key` of every guard in `all`, used to skip duplicates.
+    /// The `Guard::key` of every entry of `all`, used to avoid adding the same key range twice.
     known: BTreeSet<(Bytes, Bytes, Option<Bytes>)>,
     merges: usize,
 }
 
 impl Guards {
-    /// Adds a range that COMMIT must check. Once there are about `limit` ranges, they are merged
-    /// into fewer, wider ones.
+    /// Adds a key range that COMMIT must check for concurrent writes. Once there are about `limit`
+    /// ranges, they are merged into fewer, wider ones. `floor` is given for the range of an
+    /// exclusion constraint, and is the lowest key that could conflict.
     pub fn add(&mut self, range: RangeCheck, floor: Option<Bytes>, limit: usize) {
         let guard = Guard { range, floor };
         if self.known.contains(&guard.key()) {
@@ -58,9 +59,9 @@ impl Guards {
         self.all.push(guard);
     }
 
-    /// Merges the exclusion constraint gaps that have the same `floor` (the lowest key that could
-    /// conflict). Locking transactions take one lock for all such gaps, so the merged range causes
-    /// no additional conflict with those transactions.
+    /// Merges the ranges checked by exclusion constraints that have the same `floor` (the lowest
+    /// key that could conflict). In locking mode, one lock covers all ranges with the same `floor`,
+    /// so the merged range causes no additional conflict with transactions in that mode.
     fn merge_gaps(&mut self) {
         self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
         self.all.dedup_by(|next, kept| {
@@ -116,9 +117,9 @@ impl Transaction {
         inner.guards.add(range, None, self.limits.ranges);
     }
 
-    /// Like [`Transaction::guard`], for the index range in which an exclusion constraint found no
-    /// conflict. Under READ COMMITTED, other transactions may remove entries from the range, but
-    /// not add any.
+    /// Makes the commit fail if another transaction writes to `gap`, an index range in which an
+    /// exclusion constraint found no conflicting row. Unlike with [`Transaction::guard`], under
+    /// READ COMMITTED only added entries count as a conflict, and removed ones do not.
     pub fn guard_gap(&self, gap: Gap) {
         let mut inner = self.inner.lock();
         if is_fresh(&inner, &gap.floor) {
@@ -128,8 +129,9 @@ impl Transaction {
         inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
     }
 
-    /// Makes COMMIT check the exclusion constraint ranges that became wider when they were
-    /// validated up to the final snapshot.
+    /// Makes COMMIT check `gaps` for concurrent writes. These are index ranges of exclusion
+    /// constraint checks that have widened, because another transaction deleted the entry that
+    /// bounded them.
     pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
         let mut inner = self.inner.lock();
         for gap in gaps {
@@ -137,8 +139,9 @@ impl Transaction {
         }
     }
 
-    /// For each end key of an exclusion constraint's checked ranges, the lowest `floor` among the
-    /// ranges with that end. Empty unless the transaction is READ COMMITTED.
+    /// Describes the index ranges that exclusion constraints have checked. Maps each range's end
+    /// key to the lowest key that could conflict (`floor`), over all ranges with that end. Empty
+    /// unless the transaction is READ COMMITTED.
     pub(crate) fn gap_floors(&self) -> BTreeMap<Bytes, Bytes> {
         let mut floors = BTreeMap::<Bytes, Bytes>::new();
         if !self.is_read_committed() {
@@ -161,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commit_range_checks_still_cover_every_range_after_merging() {
+    fn merging_conflict_check_ranges_still_covers_every_original_range() {
         for (floors, is_widened) in [(3, false), (40, true)] {
             let key = |rest: &[u8]| Bytes::from([&[0, 0, 1, 0, 0, 2], rest].concat());
             let range = |slot: u8| RangeCheck {

@@ -52,14 +52,16 @@ struct State {
     /// The undo log of the locks: each key in the order in which its lock was granted, with the
     /// modes that the transaction held on it before.
     log: Vec<(Bytes, ModeSet)>,
-    /// Locks on hot keys, with their sequence numbers. They may be released early.
+    /// The row locks that were taken to queue for contended keys, each with its sequence number.
+    /// They may be released before the transaction ends.
     permits: Vec<(u64, Bytes)>,
     /// Locks that have not been requested yet. They are requested at the end of the statement, and
     /// taken only if they are free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
-    /// A timestamp at or after the commits of the locks' earlier holders and of this transaction.
-    /// It is sent with the release of the locks, so that their next holders see those commits.
+    /// A timestamp at or after the commits of this transaction and of the previous holders of its
+    /// locks. It is sent when the locks are released, so that their next holders take snapshots
+    /// that include those commits.
     horizon: Timestamp,
 }
 

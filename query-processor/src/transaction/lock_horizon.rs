@@ -1,4 +1,5 @@
-//! The timestamp that a transaction's reads must reach after it has taken an advisory lock.
+//! Tracks the timestamp up to which a transaction must see other commits after it has taken an
+//! advisory lock, so that it sees the writes of the lock's previous holders.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -6,17 +7,18 @@ use protocol::Timestamp;
 
 use crate::services::snapshots::Age;
 
-/// The timestamp that a transaction's reads must reach, so that they include the commits of the
-/// earlier holders of its advisory locks.
+/// The timestamp up to which a transaction must see other commits, so that it sees the writes of
+/// the previous holders of its advisory locks.
 #[derive(Default)]
 pub struct LockHorizon {
-    /// The timestamp that reads must reach because of the most recently taken advisory lock.
+    /// The timestamp that the snapshot must reach in order to include the commits of the previous
+    /// holders of all advisory locks taken so far.
     wanted: AtomicU64,
-    /// The value of `wanted` that statements have caught up with. Their reads must be correct as of
-    /// this timestamp.
+    /// The timestamp as of which reads must currently be correct. It lags behind `wanted` until the
+    /// session has tried to advance its snapshot for the latest advisory lock.
     enforced: AtomicU64,
-    /// Whether reads ignore the horizon. Set under AS OF SYSTEM TIME, which reads the past
-    /// regardless of advisory locks.
+    /// Whether taking an advisory lock leaves the transaction's reads unaffected. Set under AS OF
+    /// SYSTEM TIME, which reads the past regardless of what the lock's previous holders committed.
     is_ignored: AtomicBool,
 }
 

@@ -67,20 +67,21 @@ use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 
-/// The memory of a buffered write beyond its key and value.
+/// The estimated memory overhead of a buffered write, in addition to its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
-/// Rows of a fresh table are buffered up to this size before they are committed ahead.
+/// Rows inserted into a table that the transaction itself created are buffered up to this many
+/// bytes, and then committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
 /// The most bytes and keys in one journal entry. These limits apply to all writes of a transaction
 /// that cannot spill to disk, and to the system rows of every transaction.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
-/// The largest row, including its 4-byte version stamp, that nodes of cluster version 1 can send to
-/// each other.
+/// The size of the largest row that nodes of cluster version 1 can send to each other, including
+/// the row's 4-byte version stamp.
 const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
-/// The most read keys recorded under SERIALIZABLE. Beyond this limit, their whole tables count as
-/// read.
+/// The maximum number of read keys that a SERIALIZABLE transaction records individually. Beyond
+/// this limit, the tables of those keys count as read in full.
 const READ_KEYS_MAX: Threshold = Threshold::new(100_000, 1..=16);
 
 struct Inner {
@@ -94,10 +95,11 @@ struct Inner {
     /// An error from reading a spilled write, in a function that could not return it. If set, the
     /// commit must fail.
     failure: Option<SqlError>,
-    /// Whether writes were taken out of this transaction to be staged.
+    /// Whether this transaction's writes were moved out to be committed as a staged large
+    /// transaction.
     has_staged: bool,
-    /// The ids of the requests that were submitted before the commit to validate part of the
-    /// transaction. See [`Transaction::note_probe`].
+    /// The ids of the commit requests without writes that were submitted before COMMIT to check
+    /// part of this transaction for conflicts. See [`Transaction::note_probe`].
     probes: Vec<TransactionId>,
     ranges: Vec<RangeCheck>,
     guards: Guards,
@@ -106,7 +108,8 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// No `Mark` (rollback point) that is still in use has an `undo` position above this one.
+    /// An upper bound on the undo log position of every rollback point (`Mark`) that is still in
+    /// use.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -118,19 +121,21 @@ struct Inner {
     absent: AbsentKeys,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
-    /// Whether the transaction has waited for a lock, so that its snapshot should move past the
-    /// commits of the earlier holders.
+    /// Whether the transaction has waited for a lock. If so, its snapshot should advance to include
+    /// the commits of the lock's previous holders.
     refreshes: bool,
-    /// Set while a statement may stop before writing a hot key, to wait in its hot-key queue.
+    /// The contended keys. While this is set, a statement that is about to write one of them stops
+    /// and queues for the key's row lock.
     hot_keys: Option<Arc<HotKeys>>,
-    /// The hot key that the statement was about to write when it was stopped to wait for the key's
-    /// permit.
+    /// The contended key for whose row lock the statement must wait. The statement was stopped just
+    /// before it wrote that key.
     contended: Option<Bytes>,
 }
 
 impl Inner {
-    /// Records the running statement's writes, reads and deferred checks so far as finished, and
-    /// begins the next step.
+    /// Marks the writes, reads and deferred checks that the running statement has made so far as
+    /// finished, and increments `step` (like PostgreSQL's command id), so that later statements see
+    /// those writes.
     fn flush_statement(&mut self) {
         self.step += 1;
         self.bytes += std::mem::take(&mut self.statement_bytes);
@@ -146,8 +151,9 @@ impl Inner {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
 
-    /// The first step whose writes a read of `key` does not see. A read of a system row, such as a
-    /// sequence, sees all steps before the current one, even those of the running statement.
+    /// The first step (like PostgreSQL's command id) whose writes are invisible to a read of `key`.
+    /// A read of a system row, such as a sequence, sees all steps before the current one, including
+    /// the steps of the running statement.
     fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
         match view {
             Some(view) => view.step(),
@@ -158,7 +164,7 @@ impl Inner {
     }
 
     /// Whether `key` was written since the running statement began, by a statement whose nesting
-    /// depth satisfies `is_wanted`.
+    /// depth (its number of suspended callers) satisfies `is_wanted`.
     fn written_since_start(
         &mut self,
         storage: &dyn ReadStorage,
@@ -208,8 +214,8 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
-    /// The cluster version as it was read just before the transaction took its first snapshot. No
-    /// node of an older version can commit after that snapshot.
+    /// The cluster version, read just before the transaction took its first snapshot. Every commit
+    /// after that snapshot comes from a node that supports at least this version.
     pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
@@ -292,12 +298,15 @@ impl Transaction {
         *self.id.get_or_init(|| new_commit_id(now))
     }
 
-    /// Whether the transaction may spill, be staged and be revalidated.
+    /// Whether the transaction may spill its writes to temporary files, commit as a staged large
+    /// transaction, and have its conflicts checked in storage when its snapshot is too old for the
+    /// adjudicators.
     pub fn may_spill(&self) -> bool {
         self.limits.may_spill
     }
 
-    /// The snapshot; under READ COMMITTED the latest one. See also [`Transaction::refresh`].
+    /// The snapshot timestamp. Under READ COMMITTED, where the snapshot advances, this is the most
+    /// recent one. See also [`Transaction::refresh`].
     pub fn tau_start(&self) -> Timestamp {
         Timestamp(self.tau_start.load(Ordering::Relaxed))
     }
@@ -308,8 +317,9 @@ impl Transaction {
         self.inner.lock().writes.remove_prefix(prefix)
     }
 
-    /// Changes in place the value that the transaction wrote to a system row; `None` if there is
-    /// none. The change is undone only together with that write.
+    /// Applies `update` in place to the value that this transaction wrote to the system row `key`.
+    /// Returns `None` if it wrote no value there. A rollback undoes the update only if it also
+    /// undoes the original write.
     pub fn update_written<T>(&self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
         self.inner.lock().writes.update(key, update)
     }
@@ -327,19 +337,20 @@ impl Transaction {
         Ok(at(self.tau_start())? != at(self.storage.watermark())?)
     }
 
-    /// From now on a statement that is about to write a hot key fails without effect, so that it
-    /// can run again with the key's permit.
+    /// Enables queueing for contended keys. From now on, a statement that is about to write a key
+    /// in `hot_keys` stops without effect, so that it can run again once it has the key's row lock.
     pub fn queue_on_hot_keys(&self, hot_keys: &Arc<HotKeys>) {
         self.inner.lock().hot_keys = Some(Arc::clone(hot_keys));
     }
 
-    /// From now on hot keys are written without queueing.
+    /// Stops queueing for contended keys. From now on, statements write them without first taking
+    /// their row locks.
     pub fn do_not_wait(&self) {
         self.inner.lock().hot_keys = None;
     }
 
-    /// Takes the hot key that the last statement was about to write when it was stopped to wait for
-    /// the key's permit.
+    /// Takes the contended key for whose row lock the last statement must wait. The statement was
+    /// stopped just before it wrote that key.
     pub fn take_contended(&self) -> Option<Bytes> {
         self.inner.lock().contended.take()
     }
@@ -352,9 +363,12 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// Returns the timestamp at which to read `key` from storage, for a read that sees the writes
-    /// of the steps before `below`. The second result is set if, because of an advisory lock, the
-    /// read must give the same result at that later timestamp too.
+    /// Returns the timestamp at which to read `key` from storage. The read must see this
+    /// transaction's writes of the steps (like PostgreSQL's command ids) before `below`.
+    ///
+    /// The second result is set if the previous holder of one of the transaction's advisory locks
+    /// may have committed after the snapshot. It is a later timestamp at which the read must give
+    /// the same result.
     fn read_at(
         &self,
         inner: &Inner,
@@ -473,9 +487,9 @@ impl Transaction {
     /// Whether the running statement has written `key`. Called before the statement updates or
     /// deletes a row.
     ///
-    /// After this call, none of the statement's writes is committed ahead. Otherwise this method
-    /// would have to find them in storage, where an update that keeps a row's value looks like no
-    /// update.
+    /// As a side effect, the statement's later writes are no longer committed ahead. If they were,
+    /// this method would have to detect them in storage, where an update that leaves a row's value
+    /// unchanged cannot be seen.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
@@ -513,9 +527,9 @@ impl Transaction {
         let mut request = ScanRequest { start, end, tau, direction, filter, limit };
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;
-            // Whether storage is known to have the same rows at `other` as at `tau`. A node that
-            // reads rows remotely cannot rely on `changed_at`, because it does not see every
-            // change.
+            // `is_same` tells whether storage is known to have the same rows at `other` as at
+            // `tau`. A node that reads rows remotely cannot use `changed_at` for this, because it
+            // does not see every change.
             let is_same = |other: Timestamp| {
                 other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
             };
@@ -613,15 +627,15 @@ impl Transaction {
         self.buffer(inner, write.key, BufferedWrite::whole(write.value, write.class), size)
     }
 
-    /// Buffers a delta of the running statement; `value` is the row with the delta applied. Deltas
-    /// bypass hot-key queues.
+    /// Buffers a delta of the running statement; `value` is the row with the delta applied. Unlike
+    /// other writes, a delta never queues for a contended key.
     pub fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
         let RowDelta { key, deltas } = row_delta;
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {
             // Write the whole row instead of a delta. Under SERIALIZABLE the row was read and must
-            // not change, and a row of a fresh table has no other writers.
+            // not change, and a row of a table that this transaction created has no other writers.
             drop(guard);
             let class = Some(ConflictClass::NonKeyUpdate);
             return self.write(Write { key, value: Some(value), class });
@@ -641,8 +655,8 @@ impl Transaction {
         inner.statement_bytes += size;
         let (bytes, limits) = (inner.bytes + inner.statement_bytes, &self.limits);
         let limit = if limits.may_spill { limits.written_bytes } else { ENTRY_BYTES };
-        // A transaction that cannot spill may exceed the limit by its largest write, because a
-        // background job must be able to copy one row of any size.
+        // A transaction that cannot spill to disk may exceed the size limit by the size of its
+        // largest write, because a background job must be able to copy one row of any size.
         inner.largest_write = inner.largest_write.max(size);
         if bytes.saturating_sub(if limits.may_spill { 0 } else { inner.largest_write }) > limit {
             return Err(errors::transaction_too_large(bytes, limit, limits.may_spill));
@@ -674,8 +688,8 @@ impl Transaction {
 
     pub fn check(&self, Check { key, class }: Check) {
         let mut inner = self.inner.lock();
-        // Skip the check if the key already has one that is at least as strong. Any rollback that
-        // keeps the new check would also keep that earlier one.
+        // Do not add the conflict check if the key already has one that is at least as strong. This
+        // is safe, because any rollback that would keep the new check also keeps the earlier one.
         if inner.checks.class_in_memory(&key).is_none_or(|held| held > Some(class)) {
             self.note_claim(&inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
@@ -707,8 +721,8 @@ impl Transaction {
         taken
     }
 
-    /// As [`Transaction::take_deferred`], for SET CONSTRAINTS: a rollback to a savepoint defers the
-    /// checks again.
+    /// Like [`Transaction::take_deferred`], but for SET CONSTRAINTS … IMMEDIATE. It also records
+    /// the removal, so that a rollback to a savepoint makes the checks deferred again.
     pub fn take_immediate(&self, wanted: impl Fn(&DeferredCheck) -> bool) -> Vec<DeferredCheck> {
         let mut inner = self.inner.lock();
         let all = std::mem::take(&mut inner.deferred).into_iter().enumerate();

@@ -1,12 +1,13 @@
 //! Statements that a function or trigger runs in the middle of another statement.
 //!
-//! A nested statement sees what its caller has written so far, so it begins a new step. When the
-//! caller resumes it must still read the rows as they were at its first step, and know which ones
-//! it has changed: those written since, at its own depth.
+//! A nested statement sees what its caller has written so far, so it begins a new step (like
+//! PostgreSQL's command id). When the caller resumes, it must still read the rows as they were at
+//! its own first step. It must also know which rows it has changed itself: those written since that
+//! step, at its own nesting depth. A `Frame` keeps this state for each statement.
 //!
 //! For example, `UPDATE t … FROM u` matches one row twice, and a trigger writes an audit row.
-//! Without its frame the UPDATE would apply the second match to the outdated row, and leave the
-//! index entries of the first one behind.
+//! Without its frame, the UPDATE would apply the second match to the outdated row, and leave the
+//! index entries of the first match behind.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::write_set::Step;
 
 #[derive(Default)]
 struct Frame {
-    /// The statement's first step.
+    /// The step (like PostgreSQL's command id) at which the statement began.
     start: Step,
     /// The tables that the statement writes to.
     targets: Vec<Oid>,
@@ -37,7 +38,7 @@ impl Frames {
         self.suspended.len() as u32
     }
 
-    /// The first step of the running statement.
+    /// The step (like PostgreSQL's command id) at which the running statement began.
     pub fn start(&self) -> Step {
         self.running.start
     }
@@ -50,8 +51,8 @@ impl Frames {
         self.running.changes_rows
     }
 
-    /// Resets the state of the running statement when it ends. The next statement at this nesting
-    /// depth begins with step `next`.
+    /// Resets the state of the running statement when it ends. `next` is the first step (like
+    /// PostgreSQL's command id) of the next statement at this nesting depth.
     pub fn end_statement(&mut self, next: Step) {
         self.running.targets.clear();
         self.running.changes_rows = false;
@@ -59,7 +60,8 @@ impl Frames {
     }
 }
 
-/// Resumes a suspended statement when it is dropped.
+/// A guard that keeps a statement suspended while a nested statement runs. Dropping the guard
+/// resumes the outer statement.
 pub struct Suspension {
     transaction: Arc<Transaction>,
 }
@@ -84,7 +86,8 @@ impl Drop for Suspension {
 
 impl Transaction {
     /// Suspends the running statement while a function or trigger runs nested statements. From then
-    /// on the statement can no longer be restarted to wait for a hot key.
+    /// on, the statement can no longer be undone and restarted in order to queue for a contended
+    /// key.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
         inner.hot_keys = None;
@@ -98,7 +101,8 @@ impl Transaction {
     pub fn written_by_nested_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         let own = inner.frames.depth();
-        // Fast path: if the step has not advanced, the statement has run no nested statement.
+        // Fast path: starting a nested statement increments `step`, so if `step` is unchanged since
+        // this statement began, there was no nested statement.
         inner.step > inner.frames.start()
             && inner.written_since_start(&*self.storage, key, |depth| depth > own)
     }

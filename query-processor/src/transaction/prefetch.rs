@@ -15,7 +15,8 @@ use crate::errors;
 pub(super) struct AbsentKeys(HashMap<Bytes, Timestamp>);
 
 impl AbsentKeys {
-    /// Looks up each of `keys` at the timestamp with the same position.
+    /// Looks up `keys[i]` in storage at `timestamps[i]`, for each `i`, and returns the keys that
+    /// are absent.
     pub(super) fn look_up(
         storage: &dyn ReadStorage,
         keys: &[Bytes],

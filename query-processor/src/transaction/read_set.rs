@@ -10,10 +10,12 @@ use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
 
-/// The most keys and ranges recorded. A transaction that reads more cannot move its snapshot.
+/// The maximum number of keys and ranges that are recorded as read. A transaction that reads more
+/// cannot advance its snapshot, because it cannot show that its reads are unchanged.
 const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
-/// The most rows that are re-read from the recorded ranges to check that they are unchanged. If the
-/// ranges hold more rows, the transaction cannot move to a later snapshot.
+/// The maximum number of rows that are read again to check that the ranges a transaction has
+/// scanned are unchanged. If those ranges hold more rows, the transaction cannot advance to a later
+/// snapshot.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 
 /// The result of comparing the reads at two timestamps.
@@ -35,7 +37,7 @@ pub struct ReadSet {
     finished: (usize, usize),
     /// Whether every read of the finished statements was recorded.
     complete: bool,
-    /// Reads are being recorded.
+    /// Whether reads are currently being recorded.
     tracks: bool,
     /// Some read was not recorded.
     has_missed: bool,
@@ -44,8 +46,8 @@ pub struct ReadSet {
 }
 
 impl ReadSet {
-    /// If `tracks` is false, reads are not recorded, so the snapshot can move only during the first
-    /// statement.
+    /// If `tracks` is false, reads are not recorded. The snapshot can then advance only during the
+    /// first statement, because later it cannot be shown that earlier reads are unchanged.
     pub fn new(tracks: bool) -> ReadSet {
         ReadSet {
             keys: Vec::new(),
@@ -71,8 +73,9 @@ impl ReadSet {
         self.tracks |= !self.has_missed;
     }
 
-    /// Prevents the snapshot from moving, because other transactions share it. Their reads are
-    /// unknown, so it can never be shown that all reads are unchanged.
+    /// Prevents the snapshot from advancing, because other transactions share it. Advancing is safe
+    /// only if no row that was read has changed, and the reads of those other transactions are
+    /// unknown.
     pub fn fix(&mut self) {
         (self.is_fixed, self.has_missed, self.complete, self.tracks) = (true, true, false, false);
     }
@@ -93,8 +96,8 @@ impl ReadSet {
         }
     }
 
-    /// Records that the running statement has succeeded, so that its reads must stay unchanged
-    /// whenever the snapshot moves.
+    /// Records that the running statement has succeeded. From now on, the snapshot may advance only
+    /// if the rows that the statement read are unchanged.
     pub fn finish_statement(&mut self) {
         self.finished = (self.keys.len(), self.ranges.len());
         self.complete &= !self.has_missed;

@@ -31,7 +31,7 @@ use crate::transaction::write_set::is_system_key;
 enum TableClaim {
     /// A relation's definition, identified by the relation's table lock id.
     Definition(TableId),
-    /// All rows of a table in storage.
+    /// All rows of the table with this storage id.
     Rows(TableId),
 }
 
@@ -46,12 +46,12 @@ pub struct ReadTimestamps {
     tables: Vec<(TableClaim, Timestamp)>,
     definitions: HashMap<TableId, Timestamp>,
     /// Whether a key gets a new record each time it is written or locked at a later timestamp. This
-    /// is needed if storage cannot report a change that a later commit has reverted.
+    /// is needed if storage cannot detect that a row was changed and then changed back.
     records_every_claim: bool,
     /// The timestamps of this transaction's own barrier commits: the empty commits that abort the
     /// writers of a table when the transaction takes a DDL lease on it.
     barriers: Vec<Timestamp>,
-    /// The snapshot of the client's running statement.
+    /// The snapshot timestamp of the running top-level statement, the one that the client sent.
     statement: Timestamp,
     /// The catalog in use is known to be current as of this timestamp.
     catalog: Timestamp,
@@ -114,7 +114,7 @@ impl ReadTimestamps {
         self.is_sealed
     }
 
-    /// Stops the snapshot from moving, because it is now the `tau_start` of the commit.
+    /// Stops the snapshot from advancing, because it has become the `tau_start` of the commit.
     pub fn seal(&mut self) {
         self.is_sealed = true;
     }
@@ -124,9 +124,8 @@ impl ReadTimestamps {
         self.records.spill_if_large(directory)
     }
 
-    /// Records that the transaction has read `key` at `since` or later, and depends on it in
-    /// `class`. Returns the timestamp from which COMMIT will check the key for conflicts in this
-    /// class.
+    /// Records that COMMIT must check `key` for conflicts in `class`, because the transaction read
+    /// it at `since` or later. Returns the timestamp from which the key will be checked.
     pub fn note_key(&mut self, key: &Bytes, class: ConflictClass, since: Timestamp) -> Timestamp {
         let class = match self.records.strongest(key).filter(|(known, _)| *known <= class) {
             Some((_, earlier)) if since <= earlier || !self.records_every_claim => return earlier,
@@ -158,8 +157,9 @@ impl ReadTimestamps {
         self.records.push(Subject::Gap(Box::new(gap.clone())), since);
     }
 
-    /// Records that the table definition `id` must not have changed from `since` on. If `since` is
-    /// `None`, the catalog's timestamp is used.
+    /// Records that COMMIT must fail if the table definition `id` has changed after `since`. If
+    /// `since` is `None`, the timestamp at which the transaction's catalog was last known to be
+    /// current is used.
     pub fn note_definition(&mut self, id: TableId, since: Option<Timestamp>) {
         let since = since.unwrap_or(self.catalog);
         self.definitions.entry(id).or_insert_with(|| {
@@ -185,16 +185,16 @@ impl ReadTimestamps {
         }
     }
 
-    /// An upper bound on the number of claims that [`ReadTimestamps::validate`] must check. It is
-    /// zero only if there are none.
+    /// An upper bound on the number of keys, ranges and tables that [`ReadTimestamps::validate`]
+    /// must check for conflicts. It is zero only if there are none.
     pub fn count_before(&self, tau: Timestamp) -> usize {
         let tables = self.tables.iter().filter(|(_, since)| *since < tau);
         self.records.count_before(tau) + tables.count()
     }
 
-    /// The tables that must have had no writes since some timestamp before `tau`, grouped by that
-    /// timestamp. They are listed separately because the adjudicators can check this faster than a
-    /// scan of storage.
+    /// The tables that COMMIT must check for any write between an earlier timestamp and `tau`,
+    /// grouped by that earlier timestamp. They are returned separately from keys and ranges,
+    /// because the adjudicators can check a whole table faster than a scan of storage can.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
         let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
@@ -208,8 +208,9 @@ impl ReadTimestamps {
     }
 
     /// Checks that no key, range or table definition that the transaction depends on has a
-    /// conflicting change up to `tau`. Returns the exclusion constraint gaps whose key ranges have
-    /// grown.
+    /// conflicting change up to `tau`. The index ranges that exclusion constraints found free of
+    /// conflicts can widen when other transactions remove entries; returns the ranges that have
+    /// widened.
     pub fn validate(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -289,7 +290,8 @@ impl ReadTimestamps {
 }
 
 /// Whether `lock`, which another transaction committed at `at`, conflicts with an entry of `keys`
-/// that is validated from an earlier timestamp. `keys` must be in ascending order.
+/// whose timestamp is before `at`. Each entry is a key, its conflict class, and the timestamp from
+/// which it must be free of conflicts. `keys` must be in ascending order.
 fn conflicts_with(
     keys: &[(&Bytes, ConflictClass, Timestamp)],
     lock: &Claim,

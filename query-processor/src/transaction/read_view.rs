@@ -24,7 +24,7 @@ impl ReadView {
         ReadView(transaction.inner.lock().step)
     }
 
-    /// The first step that the view does not see.
+    /// The first step (like PostgreSQL's command id) whose writes this view does not see.
     pub(super) fn step(&self) -> Step {
         self.0
     }

@@ -1,5 +1,5 @@
-//! Moves a transaction's snapshot forward after it has waited for a hot key, an advisory lock or a
-//! table lock.
+//! Advances a transaction's snapshot after it has waited for the row lock of a contended key, an
+//! advisory lock or a table lock.
 
 use std::sync::atomic::Ordering;
 
@@ -15,8 +15,8 @@ use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::read_set::Comparison;
 
 impl Transaction {
-    /// Moves the snapshot to the watermark, if the reads of all finished statements are the same
-    /// there. No statement may be running.
+    /// Advances the snapshot to the watermark, if the reads of all finished statements give the
+    /// same result at the watermark. The caller must ensure that no statement is running.
     pub fn refresh(&self) -> SqlResult<Comparison> {
         let inner = self.inner.lock();
         let (before, after) = (self.tau_start(), self.storage.watermark());
@@ -63,7 +63,8 @@ impl Transaction {
         written.map(check).collect()
     }
 
-    /// Pins a snapshot that is older than the transaction.
+    /// Pins the transaction's snapshot in storage, so that its row versions are not garbage
+    /// collected. Used when the snapshot lies in the past, as with AS OF SYSTEM TIME.
     pub(crate) fn pin_past(&self) {
         *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
@@ -77,14 +78,16 @@ impl Transaction {
         self.inner.lock().reads.is_fixed()
     }
 
-    /// Records reads from now on, so that the snapshot can move later.
+    /// Starts recording the transaction's reads. The snapshot can later advance only if these reads
+    /// are shown to be unchanged.
     pub(crate) fn track_reads(&self) {
         self.inner.lock().reads.track();
     }
 
-    /// Moves the snapshot to `tau` if all reads so far, including open scans, give the same result
-    /// there. The caller must have checked that the catalog is unchanged. A transaction with DDL
-    /// keeps its snapshot, because DDL may depend on rows that are not in the read set.
+    /// Advances the snapshot to `tau` if all reads so far, including open scans, give the same
+    /// result at `tau`. The caller must have checked that the catalog is unchanged. A transaction
+    /// that has run DDL keeps its snapshot, because DDL may depend on rows that were not recorded
+    /// as read.
     pub(crate) fn try_move_snapshot(&self, tau: Timestamp) -> SqlResult<bool> {
         let inner = self.inner.lock();
         if !inner.fresh.is_empty() || inner.schema.iter().any(|used| used.concerns_all_shards()) {
@@ -99,15 +102,15 @@ impl Transaction {
     }
 
     /// Records that an advisory lock was taken; `held` is its guard if it is a transaction-level
-    /// lock. Later reads must reach the current watermark, which includes all commits of the lock's
-    /// earlier holders.
+    /// lock. From now on, reads must reflect all commits up to the current watermark, which
+    /// includes those of the lock's previous holders.
     pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
         self.inner.lock().locks.extend(held);
         self.lock_horizon.raise(self.storage.watermark());
     }
 
-    /// Called when LOCK TABLE has its lock: the snapshot should move past the commits of earlier
-    /// holders, if it can.
+    /// Requests that the snapshot advance, if possible, to include the commits of a lock's previous
+    /// holders. Called when LOCK TABLE has been granted its lock.
     pub fn request_refresh(&self) {
         self.inner.lock().refreshes = true;
     }

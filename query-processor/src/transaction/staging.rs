@@ -81,7 +81,8 @@ impl Drop for StagedCommit {
 }
 
 impl Transaction {
-    /// Whether the commit needs [`Transaction::stage`].
+    /// Whether the transaction is large, so that its writes must be staged with
+    /// [`Transaction::stage`] before it commits.
     pub fn is_large(&self, services: &Services) -> bool {
         let inner = self.inner.lock();
         let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
@@ -129,7 +130,8 @@ impl Transaction {
     }
 }
 
-/// Merges writes and locks by key. A key with both gets the stronger class.
+/// Merges a transaction's writes and locks into one stream in key order. A key that is both written
+/// and locked gets the stronger of the two conflict classes.
 fn with_locks(
     writes: impl Iterator<Item = SqlResult<Claim>>,
     locks: impl Iterator<Item = SqlResult<Claim>>,
@@ -167,8 +169,9 @@ impl StagedCommit {
         StagedCommit { services, state, renewed: None, is_shared: false, temporary }
     }
 
-    /// Commits the large transaction's state row with a renewed lease, together with the writes
-    /// `blocks` and the table checks `schema`.
+    /// Commits one step of a large transaction. The commit renews the lease in the system row that
+    /// holds the transaction's state, writes the staged `blocks`, and makes the table-level
+    /// conflict checks in `schema`.
     fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
             if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
@@ -185,7 +188,8 @@ impl StagedCommit {
         Ok(tau.expect("the state is always written"))
     }
 
-    /// Checks for interrupts, and renews the lease when a quarter of it has passed.
+    /// Checks for interrupts, and renews the large transaction's lease once a quarter of its
+    /// duration has passed.
     fn keep_alive(&mut self) -> SqlResult<()> {
         interruptible::check_thread()?;
         let period = self.services.config.staged_commit_lease / 4;
@@ -248,8 +252,8 @@ impl StagedCommit {
                 Lock::Key(lock) if has_table(lock) => {
                     own.get(&lock.key)?.is_some_and(|claim| claim.conflicts_with(lock))
                 }
-                // Conflicts on table definitions are not checked here; the commit that publishes
-                // the transaction checks them.
+                // Conflicts on table definitions are not checked here; the final commit that
+                // publishes the large transaction checks them.
                 Lock::Key(_) | Lock::Definition(_) => false,
             };
             self.keep_alive()
@@ -262,9 +266,9 @@ impl StagedCommit {
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
-        // Finish the other published large transactions on these tables first. Two published
-        // transactions must not have staged writes of the same key, because readers do not know
-        // which is newer.
+        // Before this large transaction is published, move the staged writes of other published
+        // large transactions into these tables. Two published transactions must not both have a
+        // staged write of the same key, because readers would not know which is newer.
         for other in others.iter().filter(|other| other.phase == Phase::Published) {
             finish(&services, other.id, || self.keep_alive())?;
         }
@@ -276,9 +280,9 @@ impl StagedCommit {
     pub fn publish_with(&self, request: &mut CommitRequest) {
         let lease_until = lease_end(&self.services);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
-        // The state row is written without a conflict check, because it would conflict with this
-        // session's own earlier writes of it, which are newer than the snapshot. The decision key
-        // is checked instead.
+        // Write the large transaction's state row without a conflict check. A check would conflict
+        // with this session's own earlier writes of that row, which are newer than the snapshot.
+        // The check from `decision` guards against a concurrent abort instead.
         request.writes.extend(self.is_shared.then(|| Write { class: None, ..state.write() }));
         request.checks.push(decision(state.id));
     }
@@ -289,8 +293,8 @@ impl StagedCommit {
         self.temporary.get_mut().take()
     }
 
-    /// Aborts a large transaction that lost a conflict, so that its client's retry does not
-    /// conflict with its prepared state. Blocks the calling thread.
+    /// Aborts a large transaction that lost a conflict. Otherwise it would stay prepared, and the
+    /// client's retry would conflict with it. Blocks the calling thread.
     pub fn abort(self) {
         if self.is_shared
             && let Err(error) = abort(&self.services, self.state.id)

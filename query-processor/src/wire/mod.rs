@@ -15,7 +15,7 @@ use crate::wire::values::ValueCodec;
 
 pub use pgwire::messages::response::TransactionStatus;
 
-/// Text or binary, per column.
+/// The wire format of one column or parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Format {
     #[default]
@@ -174,7 +174,8 @@ pub fn row_description(
             output.put_i16(column.attribute);
             output.put_u32(column.ty.oid);
             output.put_i16(type_size(column.ty.oid));
-            // A record's type modifier identifies its field names, and is internal to the server.
+            // Send -1 as the type modifier of a record, because its real modifier is an internal id
+            // of its field names.
             let is_record = matches!(column.ty.oid, types::oid::RECORD | types::oid::RECORD_ARRAY);
             output.put_i32(if is_record { -1 } else { column.ty.modifier });
             output.put_i16(match formats.get(position).copied().unwrap_or_default() {

@@ -10,7 +10,7 @@ use crate::wire::Format;
 
 type Conversion<'a> = &'a dyn Fn(&[u8], &mut BytesMut) -> SqlResult<()>;
 
-/// Reads and writes the values of one statement.
+/// Converts the parameters and results of one statement between datums and their wire formats.
 pub struct ValueCodec<'a> {
     context: &'a dyn EvalContext,
     catalog: &'a Catalog,

@@ -19,7 +19,8 @@ use crate::snapshot::{
     SYS,
 };
 
-/// The byte after the table prefix in the keys of a database other than `postgres`.
+/// The tag byte that follows the table prefix in the descriptor and name keys of every database
+/// other than `postgres`.
 const OF_DATABASE: u8 = 2;
 /// The byte that follows the table prefix in the keys of descriptors that all databases share, and
 /// of descriptors in the database `postgres`.
@@ -68,10 +69,10 @@ impl Descriptor {
         (key_in(database, crate::descriptor_key(self.oid())), names.collect())
     }
 
-    /// Converts a descriptor as database `from` sees it to the form that database `to` sees. Only
-    /// roles differ: `default_privileges` holds the entries of the viewing database, and
-    /// `default_privileges_elsewhere` holds all others. Descriptors are stored as the database
-    /// `postgres` sees them.
+    /// Converts a descriptor from its form in database `from` to its form in database `to`. Only
+    /// role descriptors differ between databases: `default_privileges` holds the entries for the
+    /// current database, and `default_privileges_elsewhere` those for all others. Storage holds the
+    /// form for the database `postgres`.
     pub fn as_seen_by(mut self, from: Oid, to: Oid) -> Descriptor {
         if let Descriptor::Role(role) = &mut self {
             switch_default_privileges(role, from, to);
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn database_key_ranges_are_disjoint() {
+    fn catalog_keys_of_different_databases_do_not_overlap() {
         let rows = |database| -> Vec<Bytes> {
             first_rows(database).into_iter().map(|(key, _)| key).collect()
         };

@@ -36,7 +36,7 @@ pub fn trigger_condition(
     shown(scope, Owner::Relation(relation), Usage::Trigger, sql, pretty)
 }
 
-/// The SQL text of a column, domain or argument default whose target type is `ty`.
+/// The SQL text of the default expression of a column, domain or function argument of type `ty`.
 pub fn default(scope: &Scope<'_>, ty: Oid, text: &str) -> String {
     shown(scope, Owner::None, Usage::Default(types::SqlType::new(ty)), text, false)
 }
@@ -51,8 +51,8 @@ pub fn expressions(
     if bound::is_bound(list) {
         return expression(scope, relation, list, pretty);
     }
-    // Plain SQL text does not say what kind of definition it is. Find the same text among the
-    // relation's definitions to learn its `Usage`.
+    // Plain SQL text does not say whether it is a default, a CHECK constraint or another kind of
+    // definition. To find out, look for the same text among the relation's stored definitions.
     let stored = relation.map(bound::stored_in_relation).unwrap_or_default();
     if let Some(stored) = stored.iter().find(|stored| stored.text == list) {
         return shown(scope, stored.owner, stored.usage, list, pretty);
@@ -64,7 +64,8 @@ pub fn expressions(
         .join(", ")
 }
 
-/// The body of a function in SQL's standard form; `None` if it has no tree.
+/// The SQL text of a SQL-standard function body (`RETURN` or `BEGIN ATOMIC`); `None` if no bound
+/// tree is available for it.
 pub fn routine_body(scope: &Scope<'_>, routine: &crate::Routine) -> Option<String> {
     let owner = Owner::Routine(routine);
     printer(scope, &tree(scope, owner, Usage::Query, &routine.body)?, owner, false).print()

@@ -107,7 +107,8 @@ pub struct Role {
     pub requires_admin_option: bool,
 }
 
-/// The grants for objects of one kind that a role creates in future.
+/// ALTER DEFAULT PRIVILEGES: the grants that apply to the objects of one kind that a role creates
+/// in the future.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultPrivileges {
     pub oid: Oid,
@@ -218,7 +219,7 @@ pub struct Relation {
     pub schema: Oid,
     pub owner: Oid,
     pub kind: RelationKind,
-    /// The key prefix of its rows. TRUNCATE and table rewrites assign a new one.
+    /// The key prefix of the relation's rows. TRUNCATE and table rewrites assign a new one.
     pub table_id: TableId,
     /// In order of attribute number, dropped ones included: `columns[n - 1]` has number n.
     pub columns: Vec<Column>,
@@ -242,7 +243,7 @@ pub struct Relation {
     /// Set for a partitioned table, which has no rows of its own.
     pub partitioning: Option<crate::partitions::Partitioning>,
     pub partition: Option<crate::partitions::Partition>,
-    /// Its partitions, in the order in which they were attached.
+    /// The table's partitions, in the order in which they were attached.
     pub partitions: Vec<Oid>,
     /// Writers of the table wait until this time (in microseconds since 2000-01-01 UTC) or until
     /// its definition changes, because a table rewrite is about to replace the rows. This is only a
@@ -349,12 +350,14 @@ pub enum Generated {
 pub struct Index {
     pub oid: Oid,
     pub name: String,
-    /// The two bytes after the table id in each of its keys. Number 1 holds the table's rows.
+    /// The index's number within its table, stored in the two bytes after the table id in each of
+    /// its keys. Index number 1 holds the table's rows.
     pub number: u16,
     pub columns: Vec<IndexColumn>,
     /// Attribute numbers of INCLUDE columns.
     pub include: Vec<AttributeNumber>,
-    /// Duplicate keys are rejected at once. False for a deferrable key: see [`Relation::is_key`].
+    /// Whether duplicate keys are rejected immediately. This is false for a deferrable UNIQUE or
+    /// PRIMARY KEY constraint; see [`Relation::is_key`].
     pub unique: bool,
     pub nulls_not_distinct: bool,
     /// The rows are stored in this index's order: its key is the row's key.
@@ -411,7 +414,8 @@ pub enum ConstraintKind {
     Exclude(Exclusion),
 }
 
-/// `EXCLUDE USING …`: no two rows for which all operators hold.
+/// An exclusion constraint (`EXCLUDE USING …`). It forbids any two rows for which all of its
+/// operators return true.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusion {
     /// The index that enforces the constraint. The columns that are compared for equality come
@@ -498,7 +502,7 @@ pub struct Routine {
     pub parallel: char,
     pub cost: f32,
     pub rows: f32,
-    /// Relations and functions that a body in standard form uses.
+    /// The relations and functions that a SQL-standard body (`RETURN` or `BEGIN ATOMIC`) uses.
     pub depends_on: Vec<Oid>,
     /// `SET` clauses.
     pub settings: Vec<(String, String)>,
@@ -651,15 +655,15 @@ impl Index {
 }
 
 impl Relation {
-    /// The relation without the properties that may change while transactions read and write it:
-    /// comments, statistics settings, storage parameters that have no effect, and whether
-    /// constraints are validated. For comparisons only.
+    /// Returns the relation without the properties that DDL may change while other transactions
+    /// read and write it: comments, statistics settings, storage parameters that have no effect,
+    /// and whether constraints are validated. Use the result only to compare two definitions.
     pub fn without_annotations(mut self) -> Relation {
         self.comment = None;
         self.marks.clustered_on = 0;
         self.index_statistics.clear();
-        // Keep only `home_region`. A view's options can be removed here because the ones that have
-        // an effect are also stored in `view`.
+        // Keep only the option `home_region`. A view loses nothing by this, because those of its
+        // options that have an effect are also stored in `self.view`.
         self.options.retain(|(name, _)| name == "home_region");
         for column in &mut self.columns {
             (column.comment, column.statistics_target) = (None, None);

@@ -20,7 +20,7 @@ pub struct Inheritance {
     /// Columns that are only inherited and not also declared locally. Such a column is dropped when
     /// the last parent that has it drops it.
     pub columns: Vec<AttributeNumber>,
-    /// Check constraints without a local definition.
+    /// The CHECK constraints that are only inherited, and not also declared on this table.
     pub checks: Vec<Oid>,
     /// Whether the table ever had a child, as in `pg_class.relhassubclass`.
     pub had_children: bool,
@@ -124,7 +124,7 @@ impl Catalog {
         closure(table, |oid| self.relation(oid).into_iter().flat_map(|of| of.children()).collect())
     }
 
-    /// The table, then its parents at all levels.
+    /// The table, followed by its direct and indirect parents.
     pub fn with_ancestors(&self, table: Oid) -> Vec<Oid> {
         closure(table, |oid| self.relation(oid).into_iter().flat_map(|of| of.parents()).collect())
     }

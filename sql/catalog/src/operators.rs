@@ -87,7 +87,7 @@ pub fn estimator(name: &str, joins: bool) -> Option<Oid> {
     (fits && name.ends_with("sel")).then(|| crate::facts::function_by_name(name)).flatten()
 }
 
-/// The cast's definition for coercion.
+/// Converts a user-defined cast to the `CastDef` that type coercion uses.
 pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<CastDef> {
     Some(CastDef {
         source: cast.source,

@@ -179,8 +179,9 @@ fn same(left: &Datum, right: &Datum) -> bool {
     }
 }
 
-/// Like [`place`], for the upper end of a range and a prefix of the key. If the prefix equals the
-/// end, a MINVALUE or MAXVALUE in the end's next column decides the order.
+/// Like [`place`], but compares a partition's upper bound with a prefix of the partition key. If
+/// the prefix equals the bound's leading columns, a MINVALUE or MAXVALUE in the bound's next column
+/// decides the order.
 fn place_above(ends: &[End], key: &[Datum]) -> Ordering {
     place(ends, key).then_with(|| match ends.get(key.len()) {
         Some(End::Minimum) => Ordering::Less,
@@ -189,8 +190,8 @@ fn place_above(ends: &[End], key: &[Datum]) -> Ordering {
     })
 }
 
-/// Compares the end of a range with a key or a key prefix. Columns after the first MINVALUE or
-/// MAXVALUE are ignored.
+/// Compares a range partition's bound `ends` with a partition key or a prefix of one. Columns after
+/// the first MINVALUE or MAXVALUE are ignored.
 fn place(ends: &[End], key: &[Datum]) -> Ordering {
     for (end, value) in ends.iter().zip(key) {
         let order = match end {
@@ -205,7 +206,7 @@ fn place(ends: &[End], key: &[Datum]) -> Ordering {
     Ordering::Equal
 }
 
-/// Orders two ends of ranges.
+/// Compares two bounds (FROM or TO) of range partitions, column by column.
 pub fn compare_ends(left: &[End], right: &[End]) -> Ordering {
     for (left, right) in left.iter().zip(right) {
         let order = match (left, right) {
@@ -312,7 +313,7 @@ impl Members {
         }
     }
 
-    /// A partition other than `but` whose bound overlaps `bound`.
+    /// Returns a partition whose bound overlaps `bound`, ignoring the partition `but`.
     pub fn overlapping(&self, bound: &Bound, but: Option<Oid>) -> Option<Oid> {
         let overlaps = |other: &Bound| match (bound, other) {
             (Bound::Default, Bound::Default) => true,
@@ -336,8 +337,8 @@ impl Members {
         others.find(|(_, other)| overlaps(other)).map(|(oid, _)| *oid)
     }
 
-    /// Whether a partition, by its position in [`Members::iter`], may have rows that satisfy all
-    /// restrictions.
+    /// Whether the partition at index `member` of [`Members::iter`] may have rows that satisfy all
+    /// `restrictions`.
     pub fn may_match(&self, member: usize, restrictions: &[Restriction]) -> SqlResult<bool> {
         let Some((_, bound)) = self.members.get(member) else { return Ok(true) };
         Ok(match bound {
@@ -385,7 +386,8 @@ impl Members {
         Ok(key.len() == self.width && self.find(&key)? == default)
     }
 
-    /// The hash of the key, if the restrictions allow only one key.
+    /// The hash of the partition key, if the query's restrictions fix every key column to a single
+    /// value.
     fn known_hash(&self, restrictions: &[Restriction]) -> SqlResult<Option<u64>> {
         let mut key = Vec::with_capacity(self.width);
         for column in 0..self.width {
@@ -474,9 +476,9 @@ fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
                 let mut key = known.clone();
                 key.push(value.clone());
                 let (low, high) = (place(from, &key), place_above(to, &key));
-                // The upper end is exclusive, but a key that equals it is ruled out only if all key
-                // columns are known. With only a prefix, later columns could still put the key in
-                // the range.
+                // The upper bound is exclusive, so a key equal to it is outside the range. That
+                // holds only if all key columns are known: if only a prefix is known, the later
+                // columns could still put the key inside the range.
                 let is_whole = key.len() == from.len();
                 let above = high == Ordering::Less || high == Ordering::Equal && is_whole;
                 match restriction.comparison {

@@ -28,8 +28,8 @@ use crate::descriptor::{Descriptor, Grant, Relation, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
-/// The access changes that [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has
-/// applied to a catalog.
+/// Records how a catalog's privileges differ from those at its snapshot, after
+/// [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has applied newer ones.
 #[derive(Clone, Default)]
 pub struct PresentAccess {
     version: Timestamp,
@@ -152,8 +152,8 @@ fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
     });
     let mut found: BTreeSet<Oid> =
         relations.map(|one| one.oid).chain(routines.map(|one| one.oid)).collect();
-    // An aggregate is superseded if one of its support functions is, because a plan lists only the
-    // aggregate and not its support functions.
+    // If a support function of an aggregate was dropped, renamed or redefined, count the aggregate
+    // as changed too, because a plan lists only the aggregate and not its support functions.
     for routine in old.routines() {
         let mut parts = routine.aggregate.iter().flat_map(|parts| parts.functions());
         if parts.any(|part| found.contains(&part)) {

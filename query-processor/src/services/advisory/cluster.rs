@@ -47,7 +47,8 @@ const LONGEST_POLL: Duration = Duration::from_millis(40);
 /// How often a waiter searches for a deadlock.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This node's access to the stored locks, and its lease on them.
+/// This node's interface to the cluster-wide advisory locks, which are stored in system rows. It
+/// also maintains the lease under which the node's sessions hold them.
 pub struct ClusterLocks {
     services: Weak<Services>,
     parent: Weak<AdvisoryLocks>,
@@ -62,8 +63,9 @@ pub struct ClusterLocks {
 #[derive(Clone, Copy)]
 struct Actor {
     owner: LockOwner,
-    /// Whether the outcome of one of the session's commits is still unknown. That commit must then
-    /// be prevented from taking effect after the lock's row has changed.
+    /// Whether the outcome of one of the session's commits is still unknown. If so, changing the
+    /// lock's row must also make that commit fail, so that it cannot take effect after the session
+    /// has released the lock.
     is_in_doubt: bool,
 }
 
@@ -160,7 +162,8 @@ impl ClusterLocks {
         if !delay.is_zero() {
             services.block_on(tokio::time::sleep(delay));
         }
-        // Catch up first, so that a lock that was released on any node is seen to be free.
+        // Wait until local storage has all acknowledged commits, so that a lock that was released
+        // on any node is seen to be free.
         interruptible::block_on(&services, services.fresh_snapshot(Timestamp::ZERO))?;
         let process_id = wanted.process_id;
         let actor =
@@ -380,8 +383,8 @@ impl ClusterLocks {
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }
-        // Taking a lock need not invalidate the session's commits whose outcome is unknown. That is
-        // needed only when a lock is released, which lets another session proceed.
+        // Leave `is_in_doubt` unset. Only releasing a lock must cancel the session's commits whose
+        // outcome is unknown, because only a release lets another session proceed.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, session) })
     }
 

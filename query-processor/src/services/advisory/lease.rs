@@ -64,8 +64,8 @@ pub fn session_fence(owner: LockOwner) -> Bytes {
     [&lease_fence(owner.node, owner.epoch)[..], &owner.process_id.to_be_bytes()].concat().into()
 }
 
-/// Whether `refused`, the key on which a commit conflicted, is an advisory lock fence. If so, the
-/// committing session had lost its advisory locks.
+/// Whether `refused`, the key on which a commit conflicted, is one of the keys that are written to
+/// revoke advisory locks. If so, the committing session had lost its advisory locks.
 pub fn is_fence(refused: &[u8]) -> bool {
     refused.starts_with(&key(&[&[FENCE]]))
 }
@@ -77,8 +77,8 @@ pub fn fence_checks(owner: LockOwner) -> [Check; 2] {
     keys.map(|key| Check { key, class: ConflictClass::Read })
 }
 
-/// A write that deletes `key`. It serves both to delete a row and to write a fence key, which never
-/// has a row.
+/// A write that deletes `key`. It is also used on fence keys, which never have a row: deleting one
+/// only makes the commits that check that key conflict.
 pub fn deletion(key: Bytes) -> Write {
     Write { key, value: None, class: Some(ConflictClass::Exclusive) }
 }
@@ -96,7 +96,8 @@ pub fn lost() -> SqlError {
 
 /// The stored leases of all nodes.
 pub struct Leases {
-    /// Each node's lease, with the lease's epoch as its value.
+    /// Each node's advisory lock lease, by node id. The value is the lease's epoch, which changes
+    /// whenever the node replaces a lapsed lease.
     by_node: locks::lease::Leases<u32, Timestamp, u64>,
     now: Timestamp,
 }
@@ -131,7 +132,8 @@ impl Lease {
         Duration::from_nanos(self.until.0.saturating_sub(now.0)) >= MARGIN
     }
 
-    /// Extends `current`, or starts a new epoch if there is none or it has expired or been revoked.
+    /// Extends the node's advisory lock lease `current`. If there is none, or it has expired or
+    /// been revoked, starts a new lease with a new epoch.
     pub async fn renew(services: &Services, current: Option<Lease>) -> SqlResult<Lease> {
         let node = services.node.number();
         let make = |tau| {

@@ -39,8 +39,8 @@ const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
 type Lock = ReentrantLock<LockOwner>;
 
-/// Identifies a session that holds or waits for advisory locks, with the epoch of its node's lease
-/// at that time. It is stored in the rows of those locks.
+/// Identifies a session that holds or waits for advisory locks. `epoch` says under which of its
+/// node's successive leases it took them. The value is stored in the system rows of those locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 struct LockOwner {
     node: u32,
@@ -70,7 +70,7 @@ impl LockRequest {
     }
 }
 
-/// The limits of a session's wait for a lock.
+/// How long a session may wait for an advisory lock, and how the wait can be interrupted.
 pub struct Waiter<'a> {
     /// The longest time to wait, from the setting `lock_timeout`.
     pub timeout: Option<Duration>,
@@ -210,8 +210,8 @@ impl AdvisoryLocks {
             Attempt::Busy => Ok(false),
             Attempt::InCluster => {
                 let cluster = self.cluster.as_ref().expect("`has_cluster` was true");
-                // Store the in-memory locks first. Otherwise a lock that is held only in memory
-                // would look free in the cluster's rows.
+                // Move the in-memory advisory locks to the cluster's system rows first. Otherwise a
+                // lock that is held only in memory would look free in those rows.
                 self.move_to_cluster();
                 cluster.obtain(wanted, scope, waiter)
             }
@@ -241,8 +241,8 @@ impl AdvisoryLocks {
     /// Moves the in-memory locks to the system rows if the node is now part of a cluster. Returns
     /// `true` if no lock was held in memory.
     fn publish_local_locks(&self) -> bool {
-        // Clear `is_watching` under the locks' mutex, so that a lock taken afterwards starts a new
-        // task that watches for joining nodes.
+        // Clear `is_watching` while holding the mutex of the local locks. Then a session that takes
+        // an advisory lock afterwards starts a new task to watch for joining nodes.
         if self.local.if_none_held(|| self.is_watching.store(false, Ordering::Release)) {
             return true;
         }
@@ -274,7 +274,8 @@ impl LockService for AdvisoryLocks {
     ) -> SqlResult<bool> {
         self.check_role(wanted.process_id)?;
         let taken = self.take_or_wait(wanted, scope, waiter)?;
-        // If this check fails, the session is terminated, which releases the lock.
+        // Check again, because the cluster may have been demoted to a standby in the meantime. In
+        // that case the session is terminated, which releases the lock.
         self.check_role(wanted.process_id).map(|()| taken)
     }
 
@@ -286,8 +287,9 @@ impl LockService for AdvisoryLocks {
     }
 
     fn release_session(&self, process_id: i32) {
-        // Locks move only from memory to the cluster's rows. Releasing in memory first ensures that
-        // a lock that moves concurrently is not missed.
+        // Release the session's in-memory locks before those in the cluster's system rows. Locks
+        // move only from memory to those rows, so in this order a lock that moves concurrently is
+        // not missed.
         self.local.release_scopes(process_id, &[Scope::Session]);
         if let Some(cluster) = self.cluster.as_ref() {
             cluster.release_session(process_id);
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_lock_upgrade_wait_ends_ungranted_when_a_node_joins() {
+    fn in_memory_advisory_lock_request_is_redirected_to_the_cluster_once_a_node_joins() {
         let (local, registry) = (LocalLocks::default(), registry());
         for process_id in [1, 2] {
             let shared = wanted(process_id, 7, Mode::Shared);

@@ -115,9 +115,10 @@ mod tests {
             assert!(lock.try_acquire(ONE, Exclusive, scope));
         }
         lock.enqueue(Waiter { owner: TWO, mode: Shared, since: 3 });
-        // The row holds the list of holders, then the list of waiters. Each list here is: its
-        // length, node, epoch, process id (zigzag), mode, and then a holder's two counts or a
-        // waiter's `since` (zigzag).
+        // The row holds the list of holders, then the list of waiters. Here each list has one
+        // entry, so its bytes are: the list's length, node, epoch, process id (zigzag-encoded) and
+        // mode. A holder ends with its session and transaction counts, a waiter with `since`
+        // (zigzag-encoded).
         let released = [&[1, 1, 5, 18, 1, 2, 1][..], &[1, 2, 6, 18, 0, 6]].concat();
         assert_eq!(stored(&lock), released);
         assert_eq!(loaded(&released, |_| true), lock);

@@ -11,16 +11,17 @@ use crate::services::advisory::lease::Lease;
 /// A session that holds advisory locks, waits for one, or may have left an entry in a lock's row.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeasedSession {
-    /// The epoch of the node's lease under which the session took its advisory locks.
+    /// The epoch of the node's lease at the time when the session took its advisory locks. The node
+    /// starts a new epoch whenever its lease has lapsed.
     pub epoch: u64,
-    /// The counts of all the session's advisory locks added together, including a lock that it is
-    /// waiting for.
+    /// How many advisory lock acquisitions the session has, summed over all locks. A lock that it
+    /// is waiting for counts too.
     pub locks: Counts,
     /// The number of the session's commits that were submitted and may still take effect.
     pub undecided_commits: u32,
 }
 
-/// The node's lease and its holders, by process id.
+/// The node's advisory lock lease, and the sessions that hold locks under it, by process id.
 #[derive(Default)]
 pub struct LeasedSessions {
     lease: Option<Lease>,
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn lapsed_advisory_lease_permanently_affects_only_sessions_that_held_locks() {
+    fn sessions_holding_advisory_locks_lose_them_for_good_when_the_node_lease_expires() {
         let mut holders = LeasedSessions::default();
         holders.renewed(Lease { epoch: 1, until: second(10) });
         for process_id in [5, 6] {

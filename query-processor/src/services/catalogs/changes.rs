@@ -26,7 +26,8 @@ pub struct DescriptorChanges {
 }
 
 impl DescriptorChanges {
-    /// Appends the changes up to the watermark.
+    /// Appends to `log` the keys of the descriptors that have changed since the last update, up to
+    /// the watermark.
     pub fn update(&mut self, storage: &dyn ReadStorage) {
         let watermark = storage.watermark();
         let Some(keys) = self.watch.as_ref().and_then(|watch| watch.take(watermark)) else {

@@ -21,8 +21,9 @@ use protocol::transaction::Gap;
 use crate::services::claim::data_conflict;
 use crate::services::commit::revalidation::{Invalid, rows_of};
 
-/// How many index entries are read at a time. It is small because most gaps hold only one entry,
-/// the nearest one below the new row.
+/// How many index entries are read at a time when an exclusion constraint's range is checked again.
+/// The number is small because most such ranges hold only one entry, the nearest one below the new
+/// row.
 const BATCH_ENTRIES: usize = 4;
 
 /// Checks that no index entry was added between the timestamps `before` and `after` to the gap: the
@@ -49,9 +50,12 @@ pub fn validate(
     compare(entries(before)?, entries(after)?, floor, &range.start)
 }
 
-/// Compares a gap's index entries at two timestamps. Fails if an entry was added to the gap;
-/// otherwise returns the key at which the gap now starts. `before` and `after` yield the entries in
-/// descending order, from the end of the gap to `floor`.
+/// Checks an index range that an exclusion constraint found free of conflicts, by comparing the
+/// index entries at two timestamps. Fails if an entry was added to the range. Otherwise returns the
+/// range's new start, which is lower than `start` if the entry that bounded it was deleted.
+///
+/// `before` and `after` yield the entries in descending order, from the end of the range down to
+/// `floor`, the lowest key that could conflict.
 fn compare(
     mut before: impl Iterator<Item = Result<Bytes, ReadError>>,
     mut after: impl Iterator<Item = Result<Bytes, ReadError>>,
@@ -86,8 +90,9 @@ fn compare(
 mod tests {
     use super::*;
 
-    /// Runs `compare` on a gap in which each letter is an index entry and `0` is the lowest
-    /// possible key.
+    /// Test helper that runs `compare` with one-letter keys. `before` and `after` list the index
+    /// entries at the two timestamps, and `0` is the lowest possible key. Returns the new start of
+    /// the checked range, or `None` on a conflict.
     fn new_start(before: &str, after: &str, start: char) -> Option<char> {
         let key = |letter: char| Bytes::from(vec![letter as u8]);
         let entries =
@@ -108,7 +113,8 @@ mod tests {
             ("bd", "", 'd', Some('0')),
             ("bd", "bc", 'd', None),
             ("bd", "a", 'd', None),
-            // The gap starts at `d`, an entry that only the transaction itself has written.
+            // The checked range starts at `d`, an index entry that only the transaction itself has
+            // written, so it is in neither list.
             ("b", "a", 'd', Some('d')),
             ("bd", "b", '0', Some('0')),
             ("", "b", '0', None),

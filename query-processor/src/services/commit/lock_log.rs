@@ -18,21 +18,22 @@ use uuid::Uuid;
 use crate::services::claim::{self, Claim};
 use crate::services::staged::state::is_fence;
 
-/// One entry of a commit's list in the lock log. Both variants are encoded as a `Claim`; a
-/// `Definition` is one without a conflict class.
+/// One lock in the stored list of what a commit locked. Both variants are encoded as a `Claim`; a
+/// `Definition` is encoded as a `Claim` without a conflict class.
 pub enum Lock {
     Key(Claim),
     Definition(TableId),
 }
 
-/// Whether a key that was checked in this class must be recorded in the lock log. A read need not
-/// be, because once committed it conflicts with no later commit.
+/// Whether a conflict check of this class must be recorded in the lock log, the stored list of what
+/// each commit locked. A read need not be recorded, because a committed read conflicts with no
+/// later commit.
 fn is_lock(class: ConflictClass) -> bool {
     class != ConflictClass::Read
 }
 
-/// Adds to the request a write of its lock log entry, which lists what the commit has locked. Adds
-/// nothing if the list is empty.
+/// Adds a write to `request` that stores the list of what the commit has locked, so that later
+/// conflict checks can read the list from storage. Adds nothing if the list is empty.
 pub fn append(request: &mut CommitRequest) {
     let mut list = Vec::new();
     for check in &request.checks {
@@ -40,8 +41,8 @@ pub fn append(request: &mut CommitRequest) {
             claim::encode(&check.key, Some(check.class), None, &mut list);
         }
     }
-    // Writes of system rows are logged because some keep the row's value and serve only to cause a
-    // conflict. Comparing rows would not find them.
+    // List the writes of system rows as locks too. Some of these writes keep the row's value and
+    // serve only to cause a conflict, so a later comparison of row values would not find them.
     let is_listed = |table: TableId| {
         table.0 < FIRST_USER_TABLE && table != OUTCOME_TABLE && table != STAGED_TABLE
     };
@@ -61,7 +62,8 @@ pub fn append(request: &mut CommitRequest) {
     }
 }
 
-/// Visits the locks of the commits after `before` and up to `after`.
+/// Calls `visitor` for each lock that the lock log records for the commits with timestamps in
+/// `(before, after]`. The lock log is a system index that lists what each commit locked.
 pub fn visit<E: From<ReadError>>(
     storage: &dyn ReadStorage,
     (before, after): (Timestamp, Timestamp),
@@ -86,8 +88,8 @@ pub fn visit<E: From<ReadError>>(
             for claim in Claim::decode_all(row.value)? {
                 let lock = match claim.class {
                     Some(class) if is_lock(class) => Lock::Key(claim),
-                    // Skip entries that are not locks. Nodes of release 0.2.0 also log the read of
-                    // a sequence's fence key.
+                    // Skip entries that are not locks. They exist because nodes of release 0.2.0
+                    // also log the read check that a reservation of sequence values makes.
                     Some(_) => continue,
                     None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
                 };

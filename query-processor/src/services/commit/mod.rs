@@ -26,13 +26,15 @@ use crate::services::{Services, micros_of};
 /// OID, and one for its readers, which is the OID with this bit set. No OID has this bit.
 const READ_BIT: u32 = 1 << 31;
 
-/// The id under which a commit reports that it has read `relation`. DDL in ACCESS EXCLUSIVE mode
-/// claims the same id, and so conflicts with that commit.
+/// The pseudo table id that stands for reads of `relation` in table-level conflict checks. A commit
+/// that has read the relation lists this id. DDL in ACCESS EXCLUSIVE mode lists it as changed, and
+/// so conflicts with that commit.
 pub fn read_id(relation: Oid) -> TableId {
     TableId(relation | READ_BIT)
 }
 
-/// The relation that a read id or a write id belongs to.
+/// The relation that a table lock id belongs to. Each relation has two such ids: its OID for
+/// writers, and its OID with `READ_BIT` set for readers.
 pub fn relation_of(id: TableId) -> Oid {
     id.0 & !READ_BIT
 }
@@ -59,8 +61,8 @@ impl Services {
     }
 
     /// Commits a session's transaction, like [`Services::commit_visibly`]. If `scope` is given and
-    /// the snapshot is too old for the adjudicators, the transaction is revalidated against
-    /// storage.
+    /// the snapshot is too old for the adjudicators, the transaction is checked for conflicts in
+    /// storage instead, and submitted again.
     pub(crate) fn commit_for(
         &self,
         session: i32,
@@ -72,9 +74,9 @@ impl Services {
         self.commit_with(tries, Some(session), request, scope)
     }
 
-    /// As [`Services::commit_visibly`], for rows of fresh tables that are committed ahead of their
-    /// transaction. Such rows cannot conflict, so the request is retried with a later snapshot if
-    /// its own is too old.
+    /// Like [`Services::commit_visibly`], but for rows that are committed ahead, into a table that
+    /// their own transaction created. Such rows cannot conflict, so a request that is refused as
+    /// too old is retried with a later snapshot.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }

@@ -1,9 +1,10 @@
-//! Journals the old values of the descriptors that a commit replaces. The export of commits lost in
-//! a failover uses them to rebuild the catalog as of the last commit that the new primary received,
-//! even after storage has garbage collected those versions.
+//! Writes the old values of the catalog descriptors that a commit replaces to the journal. After a
+//! failover, the export of lost commits needs the catalog as of the last commit that the new
+//! primary received. It rebuilds that catalog from these values, even after storage has garbage
+//! collected the old versions.
 //!
-//! The values are written to a single row, which each such commit overwrites; only the journal's
-//! copy is read. The row is neither replicated nor archived.
+//! Every such commit overwrites the same system row with its values; only the copy in the journal
+//! is ever read. The row is neither replicated nor archived.
 
 use bytes::Bytes;
 use protocol::key::{
@@ -12,8 +13,9 @@ use protocol::key::{
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
-/// The size limit of the previous descriptor values that are recorded with one commit. Descriptors
-/// beyond the limit are left out, and the export treats them as unknown.
+/// The maximum size of the old descriptor values that are journaled with one commit. Descriptors
+/// beyond the limit are left out, and the export of commits lost in a failover treats their old
+/// values as unknown.
 const MAXIMUM_BYTES: usize = 1 << 20;
 
 /// Descriptor keys with their values before the commit; `None` for a new object.

@@ -70,8 +70,8 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// If `lock`, which the commit at `tau` held, is on the decision key of a large transaction that
-/// this commit published, returns that transaction's state.
+/// If the commit at `tau` published a large transaction, and `lock` is the lock with which it
+/// decided that transaction's outcome, returns the large transaction's state.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -113,28 +113,31 @@ impl<'a> Validator<'a> {
             && !is_private(protocol::key::PREFIX_BYTES)
     }
 
-    /// Also checks for conflicts with a large transaction that is prepared at the end of the
-    /// validated interval.
+    /// Makes the validator also check for conflicts with the large transaction `state`, which is
+    /// prepared but not yet committed at the end of the checked time interval.
     pub fn add_prepared(&mut self, state: &State) {
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
 
-    /// Also checks for conflicts with a large transaction that was published at `tau`.
+    /// Makes the validator also check for conflicts with the large transaction `state`, which was
+    /// published (committed) at `tau`.
     pub fn add_published(&mut self, state: &State, tau: Timestamp) {
         self.others.push(BlockReader::new(self.storage, state, tau));
     }
 
-    /// Fails unless this cluster was the primary throughout the interval, because only the primary
-    /// writes the lock log. Each change of role leaves a different `state` row; the other rows of
-    /// its table change with the standbys' nodes and settings.
+    /// Fails unless this cluster was the primary throughout the checked interval, because only a
+    /// primary records what each commit locked. Only the replication table's `state` row is
+    /// compared: it changes with every change of role, whereas the other rows also change with the
+    /// standbys' nodes and settings.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
         let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
         let end = prefix_end(&role).expect("not the last key").into();
         self.check_range(&RangeCheck { start: role.into(), end })
     }
 
-    /// Checks the locks of the commits in the interval, as recorded in the lock log. `conflicts`
-    /// returns whether this transaction conflicts with a given lock of another commit.
+    /// Checks for conflicts with the locks that other commits took in the validated time interval;
+    /// storage keeps a list of them for each commit. `conflicts` returns whether this transaction
+    /// conflicts with one such lock.
     pub fn check_locks(
         &mut self,
         mut conflicts: impl FnMut(TransactionId, &Lock) -> Result<bool, ReadError>,
@@ -156,8 +159,8 @@ impl<'a> Validator<'a> {
         })
     }
 
-    /// Checks `claims`, which must be in key order, for conflicts with other transactions in the
-    /// interval.
+    /// Checks the transaction's writes and locks in `claims` for conflicts with other transactions
+    /// between the two timestamps of `self.interval`. `claims` must be in key order.
     pub fn check_claims(&mut self, claims: &[Claim]) -> Result<(), Invalid> {
         for other in &mut self.others {
             for claim in claims {
@@ -232,23 +235,27 @@ pub(super) fn rows_of(
     })
 }
 
-/// The facts about a session's transaction that revalidation needs beyond its commit request.
+/// What revalidation needs to know about a transaction in addition to its commit request.
+/// Revalidation checks for conflicts in storage when the snapshot is too old for an adjudicator.
 #[derive(Clone, Default)]
 pub struct Scope {
     /// Whether the transaction holds row locks on its keys. If so, a `Refusal::Fenced` on such a
-    /// key is caused by the commit of the lock's previous holder, and need not be a real conflict.
+    /// key comes from the unfinished commit of the lock's previous holder, and need not be a real
+    /// conflict.
     pub is_locking: bool,
     /// The key prefixes of the tables and indexes that the transaction has created, in ascending
     /// order.
     pub private: Vec<Vec<u8>>,
-    /// The tables whose rows the transaction's DDL may depend on. Revalidation needs them for the
-    /// request's [`SchemaUse::DefinitionAndRows`] entries.
+    /// The tables whose rows the transaction's DDL may depend on. When conflicts are checked in
+    /// storage instead of by the adjudicators, these tables are needed to check the request's
+    /// [`SchemaUse::DefinitionAndRows`] entries.
     pub tables: Vec<TableId>,
-    /// For each checked range that is the `Gap` of an exclusion constraint, maps the range's end to
-    /// the gap's `floor`.
+    /// Describes the index ranges that exclusion constraints have checked. Maps each range's end
+    /// key to the lowest key that could conflict.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
-    /// The ids of the requests without writes that were submitted before the commit to validate
-    /// part of the transaction. Shards that voted for them may still hold their keys.
+    /// The ids of the requests without writes that were submitted before the commit to check part
+    /// of the transaction for conflicts. Shards that voted for them may still have their keys
+    /// fenced.
     pub probes: Vec<TransactionId>,
 }
 
@@ -262,11 +269,11 @@ pub struct Revalidation {
 }
 
 impl Revalidation {
-    /// Whether the refusal might not be a real conflict, so that revalidation against storage is
-    /// worthwhile. One such case is a snapshot that is too old. Another is a large transaction's
-    /// fence, because several tables share one fence. A third is a change in the range of an
-    /// exclusion constraint check, because adjudicators cannot tell an added entry from a removed
-    /// one.
+    /// Whether the refusal might not be a real conflict, so that it is worth checking for conflicts
+    /// in storage. There are three such cases. The snapshot may only be too old. A large
+    /// transaction may have conflicted on a fence id, which several tables share. Or an entry may
+    /// have been removed from a range that an exclusion constraint checked; adjudicators cannot
+    /// tell that from an added entry.
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
@@ -279,9 +286,10 @@ impl Revalidation {
         }
     }
 
-    /// Revalidates `request` against storage. Returns it with a later snapshot if nothing
-    /// conflicts, and otherwise the conflict. If this submits a separate commit to validate
-    /// table-level claims, its id is added to `probes`.
+    /// Checks `request` for conflicts in storage, after the adjudicators have refused it. If
+    /// nothing conflicts, returns the request with a later snapshot; otherwise returns the
+    /// conflict. Table-level checks may need a separate commit without writes, whose id is then
+    /// added to `probes`.
     pub async fn advance(
         &self,
         commit: &dyn Commit,
@@ -305,11 +313,11 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Validates the request's claims that conflict with all users of a table, such as those of
-    /// DDL, by committing them in a separate request without writes. Revalidation against storage
-    /// cannot check them, because storage does not record a table's readers. This works only if the
-    /// adjudicators' conflict history reaches back to the snapshot. Returns the id and timestamp of
-    /// the separate commit.
+    /// Submits a separate commit without writes, to run those of the request's table-level checks
+    /// that depend on a table's rows, such as the checks of DDL. They cannot be run against
+    /// storage, because storage does not record a table's readers. The separate commit succeeds
+    /// only if the adjudicators' conflict history reaches back to the snapshot. Returns its id and
+    /// timestamp.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

@@ -15,24 +15,26 @@ use uuid::Uuid;
 use crate::services::commit::CommitFailure;
 use crate::services::commit::revalidation::Revalidation;
 
-/// How often a commit is submitted at most. The limit is higher if the last submission was refused
-/// because a shard had no leader.
+/// The maximum number of times that a commit is submitted. `LEADER_TRIES` applies instead if the
+/// last submission was refused because a shard had no leader.
 pub const TRIES: usize = 6;
-/// How often a commit in locking mode is submitted at most. Applications that use this mode do not
-/// retry transactions, so the submissions must outlast leader elections in several shards.
+/// The maximum number of times that a commit is submitted in locking mode. Applications that use
+/// this mode do not retry transactions, so the submissions must outlast leader elections in several
+/// shards.
 pub const LOCKING_TRIES: usize = 8;
-/// How often a commit is submitted at most while a shard elects a leader. The shard refuses at once
-/// until its new leader has synced an entry; the pauses between the submissions add up to six
-/// seconds.
+/// The maximum number of times that a commit is submitted while a shard elects a leader. The shard
+/// refuses immediately until its new leader has synced an entry; the pauses between the submissions
+/// add up to six seconds.
 const LEADER_TRIES: usize = 8;
-/// The most writes for which a request is copied so that it can be resubmitted. A larger request is
-/// copied only if it may have to be revalidated.
+/// The maximum number of writes in a request for which a copy is always kept, so that it can be
+/// resubmitted. A larger request is copied only if it may need to be checked for conflicts in
+/// storage and submitted again.
 const WRITES_MAX: usize = 10_000;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The pause before a commit is resubmitted after it conflicted with a shard's vote for its own
-/// earlier submission. Such a vote expires after a little over a second.
+/// The pause before a commit is resubmitted after it conflicted with its own earlier submission,
+/// whose keys a shard's yes vote still fences. Such a vote expires after a little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// The total time for which a commit is retried while a shard has no leader. One slow refusal does
 /// not mean that the quorum is lost: a leader with a slow disk may transfer its leadership while it
@@ -65,8 +67,8 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
 /// Whether the refusal was caused by an earlier attempt of the same commit `id`.
 ///
 /// A leader that refuses a snapshot as too old cannot know whether a previous leader has committed
-/// the request, so it does not release the votes of the other shards. Those votes hold the
-/// request's keys until they expire.
+/// the request. So it does not tell the other shards to abort, and their yes votes keep the
+/// request's keys fenced until they expire.
 fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     let (Refusal::Fenced { holder: other, .. } | Refusal::Data { winner: Some(other), .. }) =
         refusal
@@ -76,7 +78,7 @@ fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     attempt_ids(id).any(|own| own == *other)
 }
 
-/// The pause before the next attempt; `None` if a retry cannot help.
+/// How long to wait before resubmitting a commit that got `refusal`; `None` if a retry cannot help.
 fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duration> {
     match refusal {
         Refusal::Expired => Some(Duration::ZERO),
@@ -86,8 +88,8 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
     }
 }
 
-/// Submits a commit, on behalf of `session` if given, and returns its outcome. If `tries` is one,
-/// the caller does all retries.
+/// Submits a commit, on behalf of `session` if given, retries temporary refusals, and returns the
+/// outcome. If `tries` is 1, this function does not retry and leaves that to the caller.
 pub async fn decide(
     commit: &dyn Commit,
     tries: usize,
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_is_retried_without_a_leader_but_not_on_a_full_disk() {
+    async fn commit_is_retried_if_its_shard_has_no_leader_but_not_if_the_disk_is_full() {
         let refusal = |reason: &str| Refusal::unavailable(reason);
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_full_refusal_keeps_its_version_1_encoding() {
+    fn disk_full_commit_refusal_is_encoded_as_in_cluster_version_1() {
         let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
         let old = Refusal::unavailable("the disk is full (53100)");
         assert_eq!(encode(&Refusal::DiskFull), encode(&old));

@@ -27,7 +27,7 @@ use crate::services::Services;
 
 pub use xid::{Xid, XidAllocator};
 
-/// The most that another node's clock is assumed to be ahead of this node's.
+/// The assumed upper bound on how far another node's clock can be ahead of this node's clock.
 pub const MAXIMUM_SKEW_NANOS: u64 = 60_000_000_000;
 /// How often expired transaction outcome records are deleted, as long as new ones are being
 /// written.
@@ -71,7 +71,8 @@ pub fn now(services: &Services) -> Timestamp {
     services.clock.now().latest.max(services.storage.watermark())
 }
 
-/// The number of the last expiry period in which this node deleted old transaction outcome records.
+/// Old transaction outcome records are deleted once per fixed period. This is the number of the
+/// last period in which this node did so.
 #[derive(Default)]
 pub struct OutcomeExpiry(AtomicU64);
 

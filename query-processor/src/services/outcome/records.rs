@@ -44,7 +44,8 @@ fn corrupt() -> SqlError {
     SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a transaction outcome record")
 }
 
-/// The id at the end of a record's key or of the horizon's value.
+/// Decodes the transaction id in the last eight bytes of `bytes`, which is either the key of an
+/// outcome record or the stored id below which records have expired.
 fn trailing_xid(bytes: &[u8]) -> SqlResult<Xid> {
     bytes.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes))).ok_or_else(corrupt)
 }
@@ -78,8 +79,9 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
     while cursor.next_batch(&mut rows, EXPIRY_BATCH).map_err(errors::from_read)? {}
     let Some(last) = rows.last() else { return Ok(Vec::new()) };
     let horizon = put(horizon_key(), &(trailing_xid(&last.key)?.0 + 1).to_be_bytes());
-    // The deletions need no conflict check. If two nodes expire records at the same time, they
-    // conflict on the write of the horizon.
+    // The deletions need no conflict check. If two nodes delete expired records at the same time,
+    // they conflict on `horizon`, the row that stores up to which transaction id the records are
+    // deleted.
     let deletions = rows.into_iter().map(|row| Write { key: row.key, value: None, class: None });
     Ok(deletions.chain([horizon]).collect())
 }

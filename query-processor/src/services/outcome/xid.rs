@@ -8,11 +8,11 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// These low bits of the time in a transaction id are replaced by the low bits of the global
-/// database's epoch. Thus a new primary whose clock is behind does not repeat the last ids of
-/// earlier primaries.
+/// The low bits of a transaction id's time field that are replaced by the low bits of the
+/// replication epoch, which increases with each switchover or failover. Thus a new primary whose
+/// clock is behind does not repeat the last ids of earlier primaries.
 const EPOCH_MASK: i64 = 0b11;
-/// The difference between consecutive ids of one node.
+/// The smallest numeric difference between two transaction ids that the same node assigns.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
 /// 2020-01-01 in Unix microseconds. An id has 51 bits for the microseconds since then, which last
 /// until 2091.
@@ -49,9 +49,9 @@ impl Xid {
     }
 }
 
-/// The bits of a transaction id that identify the node. A node with a successor id uses the bits of
-/// its original id, because the low bits of the successor id could equal those of another live
-/// node.
+/// The bits of a transaction id that identify the node. If the node's id is a successor id (its
+/// original id plus a multiple of a million), the bits come from the original id, because the low
+/// bits of the successor id could equal those of another live node.
 fn node_bits(node: u32) -> i64 {
     i64::from(node_id::original(node)) & NODE_MASK
 }

@@ -71,7 +71,8 @@ pub trait PeerNetwork: Send + Sync {
     /// The other nodes that serve SQL and understand these requests.
     fn nodes(&self) -> Vec<u32>;
 
-    /// The node, possibly this one, that hands out ordered values of the sequence with this key.
+    /// The node, possibly this one, that allocates values in cluster-wide order for the sequence
+    /// stored under `key`.
     fn sequence_allocator(&self, key: &[u8]) -> u32;
 
     /// Runs [`answer`] on another node. Resolves within a bounded time; `None` without a response.
@@ -83,7 +84,7 @@ pub(crate) trait SessionSource: Send + Sync {
     fn sessions(&self) -> Vec<SessionActivity>;
 }
 
-/// Sends a request to every node that it concerns, this one included.
+/// Sends a request to every node that the request applies to, including this node.
 pub(crate) trait Broadcast: Send + Sync {
     fn send(&self, services: Arc<Services>, request: Request) -> BoxFuture<SqlResult<Replies>>;
 }
@@ -96,8 +97,8 @@ impl Broadcast for LocalBroadcast {
     }
 }
 
-/// The dependencies that the node supplies after its [`Services`] exist. Empty in a query processor
-/// process.
+/// The means to reach other nodes and this node's child processes. The node sets them after it has
+/// created its [`Services`]. In a query processor process they stay unset.
 #[derive(Default)]
 pub struct Peers {
     network: OnceLock<Arc<dyn PeerNetwork>>,
@@ -120,7 +121,8 @@ impl Peers {
     }
 }
 
-/// Answers a request for this node; `None` while it shuts down.
+/// Answers a request with this node's state. Returns `None` if it cannot, for example while the
+/// node shuts down.
 pub async fn answer(services: Arc<Services>, request: Request) -> Option<Response> {
     Some(match request {
         Request::Sessions(filter) => Response::Sessions(sessions::list(&services, &filter).await?),

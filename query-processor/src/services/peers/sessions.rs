@@ -40,7 +40,8 @@ impl SessionFilter {
 pub enum Signal {
     Cancel,
     Terminate,
-    /// A CancelRequest of the wire protocol, which only the key authorizes.
+    /// A CancelRequest of the wire protocol. It is authorized by the session's secret cancel key,
+    /// and not by a role's privileges.
     CancelWithKey(Vec<u8>),
 }
 

@@ -18,13 +18,14 @@ use crate::services::sequences::ordered::{self, OrderedRequest};
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, interruptible};
 
-/// The number of values in a node's first block of a sequence, and in the largest block.
+/// The number of sequence values in the first block that a node reserves, and the maximum to which
+/// later blocks can grow.
 const SMALLEST_BLOCK: i64 = 32;
 const LARGEST_BLOCK: i64 = 8_192;
 /// If a block of sequence values is used up within this time, the next block is twice as large.
 const BLOCK_TIME: Duration = Duration::from_secs(1);
 
-/// Consecutive unused values of one block.
+/// A run of consecutive unused sequence values, all from one reserved block.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ValueRange {
     block_id: u64,
@@ -68,12 +69,13 @@ pub struct BlockPosition {
 struct Block {
     unused: ValueRange,
     definition: Sequence,
-    /// The sequence's stored state as this block's reservation wrote it. As long as storage holds
-    /// the same state, no node has reserved a later block.
+    /// The state that this node stored for the sequence when it reserved this block of values. As
+    /// long as storage holds the same state, no node has reserved a later block.
     stored: Stored,
     epoch_checked_at: Timestamp,
-    /// The global database's epoch when the block was reserved. The block is invalid in a later
-    /// epoch, because another cluster may have been the primary and allocated later values.
+    /// The replication epoch, which increases with each switchover or failover, at the time when
+    /// the block was reserved. The block is invalid in a later epoch, because another cluster may
+    /// have been the primary and allocated later values.
     primary_epoch: u64,
     size: i64,
     reserved_at: Instant,
@@ -181,8 +183,8 @@ impl SequenceAllocator for Blocks {
             services,
             services.run_internal_transaction(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
-                // After ALTER SEQUENCE, continue after the last used value, unless a later block
-                // was reserved.
+                // If this node's block is still the most recently reserved one, continue after the
+                // last value used from it. This avoids a gap after ALTER SEQUENCE.
                 let from = match held.as_ref().filter(|block| block.stored == stored) {
                     Some(block) => {
                         Counter::after(block.unused.first.wrapping_sub(block.unused.increment))
@@ -279,7 +281,8 @@ impl SequenceAllocator for Blocks {
     ) -> SqlResult<Vec<(i64, bool)>> {
         let tau = services.storage.watermark();
         let mut states = Vec::with_capacity(sequences.len());
-        // Sequences whose newest block another node may hold, with their place in `states`.
+        // `remote` collects the sequences whose most recently reserved block of values may belong
+        // to another node. It maps each of them to its index in `states`.
         let mut remote = HashMap::new();
         for (oid, definition) in sequences {
             let stored = Stored::read(services, oid, tau)?;

@@ -77,7 +77,8 @@ pub trait SequenceAllocator: Send + Sync {
     /// Serves a request that [`SequenceAllocator::ordered_values`] has sent to this node.
     fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange>;
 
-    /// Takes back unused values, unless later ones have been handed out.
+    /// Takes back unused sequence values so that they can be handed out again, unless later values
+    /// have been handed out in the meantime.
     fn give_back(&self, oid: Oid, values: ValueRange);
 
     /// This process's position in its reserved block of the sequence's values, if it holds a block.

@@ -1,10 +1,10 @@
-//! Sequence values that rise in the order of requests across all nodes, for transactions in locking
-//! mode.
+//! Sequence values that increase in the order of the requests across all nodes, for transactions in
+//! locking mode.
 //!
-//! One node, the sequence's allocator, serves all such requests from the cluster's newest block. If
-//! it does not answer, the requesting node reserves a newer block, which ends the use of the old
-//! one. Only the order depends on this routing: blocks never overlap, so values are unique in any
-//! case.
+//! For each sequence, one node (its allocator) serves all such requests from the most recently
+//! reserved block of values. If the allocator does not answer, the requesting node reserves a newer
+//! block, and the old block is no longer used. Only the order of the values depends on the
+//! allocator: blocks never overlap, so the values are unique in any case.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,8 +54,8 @@ pub(super) fn forward(
     })
 }
 
-/// For each sequence, the values that the session's bulk statements have fetched but not used, and
-/// the sequence's generation when they were fetched.
+/// For each sequence, the values that the session's bulk statements have prefetched but not used.
+/// They are stored with the sequence's generation at that time, which RESTART increments.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

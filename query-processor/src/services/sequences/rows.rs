@@ -20,8 +20,10 @@ use types::{Oid, SqlResult};
 use crate::services::Services;
 use crate::services::sequences::counter::{Counter, decode, encode};
 
-/// Suffixes that turn the key of a sequence's counter into its epoch key and its fence key. With a
-/// common prefix, all keys of a sequence belong to one shard.
+/// Suffixes that turn the key of a sequence's counter into its two other keys: `EPOCH` for the
+/// value that `setval` and RESTART replace, and `FENCE` for a key without a row, on which DDL
+/// conflicts with concurrent reservations of values. The common prefix puts all three keys in one
+/// shard.
 const EPOCH: u8 = 1;
 const FENCE: u8 = 2;
 
@@ -37,8 +39,8 @@ fn suffixed(sequence: Oid, suffix: u8) -> Bytes {
     [&key(sequence)[..], &[suffix]].concat().into()
 }
 
-/// The stored counter and epoch of a sequence. The default value stands for a sequence that is
-/// unused or dropped.
+/// The stored state of a sequence: its counter, and its epoch, a random value that every `setval`
+/// and RESTART replaces. The default value stands for a sequence that is unused or dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stored {
     counter: Option<Bytes>,
@@ -66,8 +68,8 @@ impl Stored {
         self.counter.as_deref().map_or_else(|| Ok(Counter::new(definition)), decode)
     }
 
-    /// Whether the sequence's epoch at `tau` is still `self.epoch`. `setval` and RESTART store a
-    /// new epoch.
+    /// Whether the sequence's epoch at `tau` is still `self.epoch`. The epoch is a stored value
+    /// that every `setval` and RESTART replaces.
     pub fn has_current_epoch(
         &self,
         services: &Services,
@@ -85,9 +87,9 @@ impl Stored {
 
     /// The writes with which DDL replaces the sequence's stored state.
     pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
-        // This DDL must conflict with concurrent reservations of values. Nodes of cluster version 1
-        // do not check the sequence's fence key, so in that version the write of the counter must
-        // cause the conflict.
+        // This DDL must conflict with concurrent reservations of sequence values. They normally
+        // conflict on a dedicated key of the sequence, but nodes of cluster version 1 do not check
+        // that key. So in that version the write of the counter must cause the conflict.
         let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }

@@ -12,8 +12,8 @@ use protocol::{Timestamp, TransactionId};
 use crate::services::claim::Claim;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
-/// The size at which a block of staged writes is ended. A point read of a published large
-/// transaction decodes a whole block.
+/// The target size of a block of a large transaction's staged writes. While the transaction is
+/// published but its writes are not yet in their tables, a point read must decode a whole block.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
 /// One staged block of a large transaction: at least one of its writes or locks, in key order.
@@ -25,13 +25,13 @@ pub struct Block {
 }
 
 impl Block {
-    /// The first key after the block.
+    /// The smallest key that sorts after all keys in this block of staged writes.
     pub fn end(&self) -> Bytes {
         [&last_key_of(&self.key)[..], &[0]].concat().into()
     }
 
-    /// The write that deletes the block. It is checked for conflicts, so that the block's writes
-    /// are moved to their tables only once.
+    /// The write that deletes this staged block. It has a conflict check, so that only one commit
+    /// can move the block's writes to their tables.
     pub fn deletion(&self) -> Write {
         Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
     }
@@ -140,8 +140,8 @@ pub struct Claims {
     end: Bytes,
     direction: Direction,
     has_begun: bool,
-    /// The claims that are loaded but not yet returned, in reverse scan order, so that the next one
-    /// is last.
+    /// The staged writes and locks that are loaded but not yet returned. They are in reverse scan
+    /// order, so that the next one is last.
     ready: Vec<Claim>,
 }
 

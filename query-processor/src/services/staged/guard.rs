@@ -1,5 +1,6 @@
-//! Checks every commit of this node for conflicts with large transactions. Implements rules 2 to 4
-//! of the [protocol](super).
+//! Checks every commit of this node for conflicts with large transactions that are prepared or
+//! published, and whose writes are therefore not yet in their tables. This implements rules 2 to 4
+//! of the [large transaction protocol](super).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,8 +28,9 @@ use crate::services::staged::storage::StagedStorage;
 /// be published or aborted.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 const DECISION_POLL: Duration = Duration::from_millis(25);
-/// How often a writer tries to move one staged block's writes to their tables. A try fails only if
-/// another writer has moved the block first, or a leader has changed.
+/// The maximum number of attempts to move the writes in one staged block of a large transaction to
+/// their tables. An attempt fails only if another writer has moved the block first, or if a leader
+/// has changed.
 const RESOLVE_ATTEMPTS: usize = 10;
 
 #[derive(Clone)]
@@ -80,9 +82,9 @@ impl StagedGuard {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // Add a check of each table's fence against large transactions. Skip the tables in which
-        // the request has only writes without a conflict class, because no other transaction uses
-        // such a table.
+        // Make the commit conflict with large transactions on the same tables, by checking each
+        // table's fence id, which such transactions claim. Skip a table if the request has only
+        // writes without a conflict class in it, because no other transaction uses such a table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
@@ -148,8 +150,8 @@ impl StagedGuard {
         Ok(false)
     }
 
-    /// Makes sure that the staged block that contains `key` has been moved to its tables, and
-    /// returns a reader of the remaining blocks.
+    /// Moves the writes of the staged block that contains `key` into their tables, unless that has
+    /// already happened. Returns a reader of the large transaction's remaining staged blocks.
     async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
         let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
         for _ in 0..RESOLVE_ATTEMPTS {

@@ -17,9 +17,10 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The first of the ids that serve as the tables' fences against large transactions. Adjudicators
-/// track a fence like the id of a table definition. All tables share `FENCES` such ids, which
-/// bounds the adjudicators' memory.
+/// The first of the `FENCES` reserved table ids that make commits notice large transactions. Each
+/// table maps to one of these ids, called its fence. A large transaction claims the fences of its
+/// tables as DDL claims a table definition, and other commits check them. Tables share the ids,
+/// which bounds the adjudicators' memory.
 const FIRST_FENCE: u32 = 0xFFFF_F000;
 const FENCES: u32 = 4_096;
 
@@ -37,8 +38,8 @@ pub struct State {
     pub phase: Phase,
     /// The node that runs the transaction's session.
     pub node: u32,
-    /// When the transaction's lease ends, in microseconds since 2000-01-01 UTC. After that, any
-    /// node may finish the transaction.
+    /// When the large transaction's lease ends, in microseconds since 2000-01-01 UTC. After that,
+    /// any node may abort the transaction or, if it is published, move its writes to their tables.
     pub lease_until: i64,
     /// The tables that the large transaction writes or locks, in ascending order. Set when the
     /// transaction is prepared.
@@ -65,13 +66,15 @@ pub fn is_block(key: &[u8]) -> bool {
     id_in(key, SystemIndex::StagedBlocks.number()).is_some()
 }
 
-/// The last key in the block that is stored under `block_key`.
+/// Extracts the last row key of a block of staged writes from `block_key`, the key under which the
+/// block is stored.
 pub fn last_key_of(block_key: &Bytes) -> Bytes {
     block_key.slice(PREFIX_BYTES + size_of::<Uuid>()..)
 }
 
-/// The lock on a large transaction's decision key. Both publishing and aborting take it, so only
-/// one of them can commit.
+/// The conflict check on a key that stands for the outcome of the large transaction `id`. The
+/// commit that publishes the transaction and the commit that aborts it both include this check, so
+/// only one of them can succeed.
 pub fn decision(id: TransactionId) -> Check {
     Check {
         key: key(SystemIndex::StagedDecisions.number(), id, &[]),
@@ -79,7 +82,8 @@ pub fn decision(id: TransactionId) -> Check {
     }
 }
 
-/// If `key` is the decision key of a large transaction, returns that transaction's id.
+/// If `key` is the key that a commit locks in order to publish or abort a large transaction,
+/// returns that transaction's id.
 pub fn decided_by(key: &[u8]) -> Option<TransactionId> {
     id_in(key, SystemIndex::StagedDecisions.number())
 }

@@ -25,8 +25,9 @@ pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
 /// a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// The most bytes of staged blocks that one commit removes for an aborted large transaction. It
-/// exceeds `STEP_BYTES`, because these blocks are only deleted and not copied to tables.
+/// The maximum size of the staged blocks that one commit deletes when it cleans up an aborted large
+/// transaction. It is larger than `STEP_BYTES`, because these blocks are only deleted and not
+/// copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
 /// The assumed size of one staged key and value, used to estimate a number of bytes from a number
 /// of keys.
@@ -50,11 +51,11 @@ pub fn lease_end(services: &Services) -> i64 {
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Runs one small commit of the large transaction `id`. `make` gets the transaction's state at the
-/// commit's snapshot, and fills an empty request. Returns `None` if `make` adds no writes.
+/// Runs one small commit of the large transaction `id`. `make` gets the transaction's stored state
+/// at the commit's snapshot, and fills an empty request. Returns `None` if `make` adds no writes.
 ///
-/// Each such commit writes the state row, so a delayed copy of an earlier one is refused. A commit
-/// with an unknown outcome can therefore be retried.
+/// Each such commit writes the row that stores this state, so a delayed duplicate of an earlier
+/// commit conflicts and is refused. A commit with an unknown outcome can therefore be retried.
 pub fn commit_step(
     services: &Services,
     id: TransactionId,
@@ -80,9 +81,9 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // After these refusals the commit is retried with the same snapshot. An adjudicator lets an
-        // older transaction wait for a fenced key but rejects a newer one, so a new snapshot would
-        // not help.
+        // After `Fenced` or `Expired`, retry the commit with the same snapshot. A new snapshot
+        // would not help: an adjudicator lets a transaction with an older snapshot wait for a
+        // fenced key, but refuses one with a newer snapshot.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));

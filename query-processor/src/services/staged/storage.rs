@@ -23,17 +23,21 @@ use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
-/// For how many timestamps the list of pending large transactions is cached.
+/// The number of read timestamps for which the list of prepared or published large transactions is
+/// cached.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
-/// The most staged keys of large transactions that a change watch reports at a time.
+/// The maximum number of keys that one poll for changed keys returns while a large transaction is
+/// published. If there are more, the poll returns `None`.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
     tables: Arc<dyn ReadStorage>,
-    /// A value of `staged_changed_at` for which it is known that no large transaction was prepared
-    /// or published. While `staged_changed_at` still has this value, reads need no overlay.
+    /// Caches the result of a check that no large transaction is prepared or published. It holds
+    /// the value that `staged_changed_at` had during that check. While `staged_changed_at` still
+    /// has this value, reads need not look for staged writes.
     quiet_at: AtomicU64,
-    /// The states of the pending large transactions at recently read timestamps, newest first.
+    /// For each recently read timestamp, the states of the large transactions that were prepared or
+    /// published at that time. The newest entry is first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
 }
 
@@ -122,8 +126,8 @@ impl StagedStorage {
     }
 }
 
-/// The staged write of `key` in any of the large transactions that `readers` read. `Some(None)` is
-/// a deletion.
+/// Looks up the staged write of `key`. Each of `readers` reads the staged blocks of one large
+/// transaction. `Some(None)` means that the key is deleted.
 fn staged_write(
     readers: &mut [BlockReader],
     key: &[u8],
@@ -211,9 +215,9 @@ impl ReadStorage for StagedStorage {
         stored.retain(|one| {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
-        // The keys left in `stored` were rewritten in storage but have the same value at `before`
-        // and at `after`. Report them as changed, except where the only rewrite moved a large
-        // transaction's value from its staged block to its table.
+        // The keys left in `stored` were written between `before` and `after`, but have the same
+        // value at both. Report them as changed, unless the only write merely moved a large
+        // transaction's staged value into its table.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {

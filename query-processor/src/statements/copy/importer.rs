@@ -40,8 +40,8 @@ pub struct Importer {
     filter: Option<Expr>,
     decoder: InputDecoder,
     skipped_rows: u64,
-    /// The last `marker_defaults` entries of `defaults` apply only to fields that hold the DEFAULT
-    /// marker.
+    /// How many of the last entries of `defaults` are for columns that the input includes. They are
+    /// used only when a field holds the string of COPY's DEFAULT option.
     marker_defaults: usize,
     /// Rows per insert batch. It is 1 if a default or the filter calls a volatile function, which
     /// must see the earlier rows.

@@ -22,8 +22,8 @@ pub struct LineReader {
     start: usize,
     line_number: u64,
     finished: bool,
-    /// The byte that ended the first line. All lines must end in the same byte, so LF and CRLF may
-    /// be mixed.
+    /// The last byte of the first line's terminator. All lines must end in the same byte; LF and
+    /// CRLF both end in LF, so they may be mixed.
     terminator: Option<u8>,
 }
 
@@ -119,8 +119,9 @@ impl LineReader {
                     _ => 1,
                 };
                 let (next, terminator) = (position + length, rest[position + length - 1]);
-                // The final line end, and one after the end marker `\.`, may differ from those in
-                // the data, because clients append their own.
+                // All lines must end with the same terminator. Two are exempt, because clients
+                // append their own terminator there: the last line of the input, and the line with
+                // the end marker `\.`.
                 let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
                 if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
                     return Err(stray_line_end(terminator, self.options.format));
@@ -173,7 +174,8 @@ fn text_fields(line: &[u8], options: &CopyOptions, width: usize) -> SqlResult<Ve
     let mut position = 0;
     loop {
         let begin = position;
-        // Most fields have no escape, and are copied at once.
+        // Copy everything up to the first backslash or delimiter in one step. Most fields have no
+        // escapes, so this is usually the whole field.
         position +=
             memchr::memchr2(options.delimiter, b'\\', &line[begin..]).unwrap_or(line.len() - begin);
         let mut value = line[begin..position].to_vec();
@@ -335,7 +337,8 @@ fn write_csv(out: &mut Vec<u8>, text: &str, options: &CopyOptions, forced: bool)
     out.push(options.quote);
 }
 
-/// Whether the value would be mistaken for a byte order mark when the output is loaded again.
+/// Whether `text` would be mistaken for a byte order mark when the output is loaded again, because
+/// it starts the line and begins with U+FEFF.
 fn looks_like_mark(line: &[u8], text: &str) -> bool {
     line.is_empty() && text.starts_with('\u{feff}')
 }

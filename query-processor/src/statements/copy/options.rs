@@ -277,7 +277,8 @@ impl CopyOptions {
         }
     }
 
-    /// The text that stands for NULL or DEFAULT must read back as one unquoted field.
+    /// Checks that `marker`, the string of the NULL or DEFAULT option, would be parsed as a single
+    /// unquoted field.
     fn check_marker(&self, name: &str, marker: &str) -> SqlResult<()> {
         if marker.contains(['\n', '\r']) {
             return Err(invalid(format!(

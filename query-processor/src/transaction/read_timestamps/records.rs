@@ -1,5 +1,5 @@
-//! The keys and ranges that a READ COMMITTED transaction has written or locked, in that order, each
-//! with the timestamp from which COMMIT must validate it.
+//! The keys and ranges that a READ COMMITTED transaction has written or locked, oldest first. Each
+//! is recorded with the timestamp from which COMMIT must check it for conflicts.
 //!
 //! A large transaction spills its older records to a temporary file. Lookups do not search that
 //! file, so a spilled key that is written or locked again gets a second record.
@@ -48,10 +48,11 @@ pub struct Record {
     previous: Option<usize>,
 }
 
-/// Records that were spilled together.
+/// A group of records that were written to the temporary file together.
 struct Part {
     first: usize,
-    /// The number of valid records. A rollback lowers this count without changing the file.
+    /// The number of records in this part of the file that are still valid. A rollback lowers this
+    /// count without changing the file.
     count: usize,
     oldest: Timestamp,
     offset: u64,
@@ -126,8 +127,8 @@ impl Records {
         }
     }
 
-    /// Moves the oldest `count` in-memory records to the temporary file. If that fails, they stay
-    /// in memory.
+    /// Moves the oldest `count` in-memory records to the temporary file. If writing the file fails,
+    /// the records stay in memory.
     fn spill(&mut self, directory: &Path, count: usize) -> SqlResult<()> {
         let (first, records) = (self.spilled(), &self.memory[..count]);
         let Some(oldest) = records.iter().map(|record| record.since).min() else { return Ok(()) };
@@ -147,8 +148,8 @@ impl Records {
         Ok(())
     }
 
-    /// An upper bound on the number of records with a timestamp below `tau`. A spilled part counts
-    /// in full if it has any such record.
+    /// An upper bound on the number of records with a timestamp below `tau`. If a batch in the
+    /// spill file has any such record, all its records are counted.
     pub fn count_before(&self, tau: Timestamp) -> usize {
         let spilled = self.parts.iter().filter(|part| part.oldest < tau).map(|part| part.count);
         spilled.sum::<usize>() + self.memory.iter().filter(|record| record.since < tau).count()
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn read_committed_key_timestamps_survive_spills_and_rollbacks() {
+    fn read_committed_conflict_check_records_match_a_model_across_spills_and_rollbacks() {
         let (directory, mut random) = (std::env::temp_dir(), StdRng::seed_from_u64(1));
         let (mut records, mut expected) = (Records::default(), Vec::<(Bytes, Timestamp)>::new());
         for step in 0..1_000 {

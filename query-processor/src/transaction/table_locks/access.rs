@@ -40,7 +40,7 @@ impl TableLock {
     }
 }
 
-/// The table-level state of one transaction.
+/// Tracks which tables one transaction has read, created and locked.
 #[derive(Default)]
 pub struct TableAccess(Mutex<State>);
 
@@ -54,9 +54,9 @@ struct State {
     created: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
-    /// The table lock ids that the transaction's DDL lease covers. The value says whether the
-    /// snapshot has moved past the id's barrier commit, which aborts writers that have not seen the
-    /// lease.
+    /// The table lock ids covered by the transaction's DDL lease (its expiring lock on tables).
+    /// After leasing an id, the transaction makes an empty commit that aborts writers who have not
+    /// seen the lease. The value says whether the snapshot includes that commit.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -98,7 +98,8 @@ impl TableAccess {
         self.0.lock().locks.len()
     }
 
-    /// Forgets the table locks taken after `mark`. If no lock remains, the DDL lease is released.
+    /// Forgets all table locks except the first `mark`. If that leaves none, also releases the
+    /// transaction's DDL lease (its expiring lock on tables).
     pub fn roll_back_to(&self, mark: usize) {
         let undone = self.mark() > mark;
         self.0.lock().locks.truncate(mark);
@@ -107,7 +108,7 @@ impl TableAccess {
         }
     }
 
-    /// Ends the transaction's DDL lease, if it has one.
+    /// Releases the transaction's DDL lease (its expiring lock on tables), if it has one.
     pub fn release(&self) {
         let mut state = self.0.lock();
         state.lease = None;
@@ -127,8 +128,8 @@ impl TableAccess {
         self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
     }
 
-    /// The table lock ids of `locks` that the transaction's DDL lease does not cover yet. Relations
-    /// that the transaction has created need no lease.
+    /// The ids of the table locks in `locks` that the transaction has yet to add to its DDL lease
+    /// (its expiring lock on tables). Relations that the transaction has created need no lease.
     pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
         let state = self.0.lock();
         let existing = locks.iter().filter(|lock| !state.created.contains(&lock.relation));
@@ -158,8 +159,9 @@ impl TableAccess {
         request.schema.sort_by_key(|used| used.table());
         let stored = state.read.iter().filter_map(|table| catalog.relation_of_table(*table));
         let relations = stored.map(|relation| relation.oid).chain(state.named.iter().copied());
-        // Report the relations that were only read. Skip those that the request already lists as
-        // written: DDL that conflicts with a relation's readers also conflicts with its writers.
+        // Add a conflict check for each relation that the transaction only read. A relation that
+        // the request already lists as written needs none, because DDL that conflicts with its
+        // readers also conflicts with its writers.
         let is_unlisted =
             |oid: &Oid| request.schema.binary_search_by_key(oid, |used| used.table().0).is_err();
         let reads = relations.filter(is_unlisted).map(|oid| SchemaUse::Rows(read_id(oid)));
@@ -169,11 +171,15 @@ impl TableAccess {
 }
 
 impl State {
-    /// Adds to `schema` the conflict check that COMMIT makes for each table lock id. A transaction
-    /// that has read no rows can be ordered after concurrent writers, so it claims only the table's
-    /// definition. A transaction that has read rows may have missed those writers' rows, so its
-    /// claim also conflicts with the writers. If the snapshot has not moved past the barrier commit
-    /// of the DDL lease, only reads of the locked relation itself count as having read rows.
+    /// Adds to `schema` the conflict check that COMMIT makes for each table lock.
+    ///
+    /// If the transaction has read no rows, it can be ordered after concurrent writers of the
+    /// table, so the check covers only the table's definition. If it has read rows, it may have
+    /// missed those writers' rows, so the check also conflicts with the writers.
+    ///
+    /// Reads of any table count, with one exception. When a transaction leases a table lock, it
+    /// makes an empty commit that aborts earlier writers. If its snapshot is older than that
+    /// commit, only reads of the locked relation count.
     fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
         let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
         for lock in &self.locks {

@@ -1,5 +1,5 @@
-//! DDL leases on tables. One system row per database lists each holder with its table lock ids and
-//! its expiry.
+//! DDL leases: expiring locks that a transaction holds on tables. One system row per database lists
+//! each holder, the ids of the table locks that it holds, and when its lease expires.
 //!
 //! A lease is renewed only while its transaction makes progress. So a lease expires if its node is
 //! dead, if its client is idle in the transaction, or if transactions wait for each other's leases.
@@ -21,8 +21,9 @@ use uuid::Uuid;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
 
-/// A lease that expires this far in the future was written by a node with a wrong clock, and is
-/// ignored. The limit is the same on all nodes, whatever lease duration they are configured with.
+/// A table lease that expires at least this far in the future is assumed to come from a node with a
+/// wrong clock, and is ignored. The limit is the same on all nodes, whatever lease duration they
+/// are configured with.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 20_000_000;
 const RENEWAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +36,7 @@ struct StoredLease {
     ids: BTreeSet<TableId>,
 }
 
-/// The leases of one database.
+/// The DDL leases (expiring table locks) of one database.
 #[derive(Debug, Default)]
 pub struct Leases(locks::lease::Leases<Uuid, i64, BTreeSet<TableId>>);
 
@@ -53,8 +54,8 @@ impl Leases {
     /// Decodes the row that stores the DDL leases. Leaves out the leases that have expired at
     /// `now`, and those whose expiry is implausibly far in the future.
     fn decode(row: &[u8], now: i64) -> Leases {
-        // Correctness does not depend on leases, so an unreadable row counts as empty instead of
-        // blocking commits.
+        // Treat an unreadable row as holding no table leases, instead of blocking commits. This is
+        // safe, because the leases only decide who waits; conflicts are still detected at commit.
         let stored: Vec<StoredLease> = postcard::from_bytes(row).unwrap_or_default();
         let mut leases = Leases::default();
         for StoredLease { holder, until, ids } in stored {
@@ -79,12 +80,13 @@ impl Leases {
         (!stored.is_empty()).then(encode)
     }
 
-    /// Whether a transaction other than `holder` has leased `id`.
+    /// Whether a transaction other than `holder` has a DDL lease (an expiring table lock) on `id`.
     pub fn blocks(&self, holder: Option<Uuid>, id: TableId) -> bool {
         self.0.iter().any(|(other, lease)| Some(other) != holder && lease.value.contains(&id))
     }
 
-    /// Grants all of `ids` or none.
+    /// Leases all table lock ids in `ids` to `holder` until `until`. If another transaction has
+    /// leased any of them, leases none and returns `false`.
     fn grant(&mut self, holder: Uuid, ids: &BTreeSet<TableId>, until: i64) -> bool {
         if ids.iter().any(|id| self.blocks(Some(holder), *id)) {
             return false;
@@ -118,7 +120,8 @@ async fn update(
     services.run_internal_transaction(make).await
 }
 
-/// One transaction's lease. Dropping it releases the lease in the background.
+/// One transaction's DDL lease, an expiring lock on tables. Dropping this value releases the lease
+/// in the background.
 pub struct Lease {
     holder: Uuid,
     database: Oid,
@@ -127,8 +130,9 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Creates a lease that covers no ids yet, and renews it until `deadline`. If `session` is
-    /// given, the lease is renewed only while that session makes progress.
+    /// Creates a DDL lease (an expiring table lock) that covers no tables yet, and renews it until
+    /// `deadline`. If `session` is given, the lease is renewed only while that session makes
+    /// progress.
     pub fn new(
         services: &Arc<Services>,
         database: Oid,
@@ -168,13 +172,15 @@ impl Lease {
         self.holder
     }
 
-    /// Records that the transaction is waiting for another transaction's DDL lease. The next
-    /// renewal of this lease is then skipped.
+    /// Records that the transaction is waiting for another transaction's DDL lease (an expiring
+    /// table lock). Its own lease then skips its next renewal, so that transactions that wait for
+    /// each other eventually lose their leases.
     pub fn note_wait(&self) {
         self.waited.store(true, Ordering::Relaxed);
     }
 
-    /// Adds `ids` to the lease, unless another transaction holds one of them.
+    /// Adds the table lock ids `ids` to this lease, unless another transaction has leased one of
+    /// them. Returns whether they were added.
     pub async fn try_add(&self, services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<bool> {
         let grant = |leases: &mut Leases| leases.grant(self.holder, ids, lease_end(services));
         update(services, self.database, grant).await
@@ -190,7 +196,7 @@ mod tests {
     const TWO: Uuid = Uuid::from_u128(2);
 
     #[test]
-    fn ddl_lease_is_granted_on_all_tables_or_none() {
+    fn ddl_table_lock_lease_is_granted_on_all_tables_or_none() {
         let mut leases = Leases::default();
         assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
         assert!(!leases.grant(TWO, &[TableId(1), TableId(2)].into(), 0));
@@ -200,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
+    fn ddl_table_lock_lease_expires_without_renewal_or_when_the_clock_is_set_back() {
         for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
             let mut leases = Leases::default();
             assert!(leases.grant(ONE, &[TableId(1)].into(), LEASE_MICROSECONDS));

@@ -15,12 +15,14 @@ use protocol::threshold::Threshold;
 use super::{Step, WriteSet};
 use crate::services::overlay::{Overlay, underlying};
 
-/// A scan must begin with at least this many deleted rows for their range to be recorded as empty.
+/// The minimum number of consecutive deleted rows at the start of a scan for which their key range
+/// is recorded as empty, so that later scans can skip it.
 const LEAST_DELETIONS: Threshold = Threshold::new(16, 1..=4);
 const RANGES_MAX: usize = 8;
 
-/// A key range that holds no rows for a read at `tau`, provided that the read sees the
-/// transaction's writes of all steps before `below`.
+/// A key range that is known to contain no rows for a read at `tau`, provided that the read sees
+/// the transaction's own writes of all steps before `below`. Steps are like PostgreSQL's command
+/// ids.
 struct Emptied {
     range: Range<Bytes>,
     direction: Direction,
@@ -32,7 +34,8 @@ struct Emptied {
 pub struct EmptiedRanges {
     /// The ranges that are known to be empty, oldest first.
     ranges: Vec<Emptied>,
-    /// All writes so far belong to steps below this one.
+    /// One more than the latest step (like PostgreSQL's command id) in which the transaction has
+    /// written.
     written_below: Step,
 }
 
@@ -47,8 +50,8 @@ impl EmptiedRanges {
         }
     }
 
-    /// Forgets the ranges that are known to be empty only for reads that see the writes of `step`
-    /// or later.
+    /// Forgets the ranges whose emptiness relies on deletions made in `step` or later. Steps are
+    /// like PostgreSQL's command ids.
     pub fn forget_since(&mut self, step: Step) {
         self.ranges.retain(|known| known.below <= step);
     }
@@ -84,8 +87,9 @@ fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
 
 impl WriteSet {
     /// Moves the start of a scan past rows that this transaction has deleted, which may leave the
-    /// scan's range empty. The scan sees the writes of the steps before `below`. `is_same` returns
-    /// whether storage has the same rows at a given timestamp as at the scan's timestamp.
+    /// scan's range empty. The scan sees the transaction's writes of the steps (like PostgreSQL's
+    /// command ids) before `below`. `is_same` returns whether storage has the same rows at a given
+    /// timestamp as at the scan's timestamp.
     pub fn skip_deleted(
         &mut self,
         request: &mut ScanRequest,
@@ -98,8 +102,8 @@ impl WriteSet {
         {
             skip(request, &known.range);
         }
-        // If some of the transaction's writes are invisible to this scan, do not record a new empty
-        // range: one of those writes could be a row that a later scan must return.
+        // Do not record a new empty range if some of the transaction's writes are invisible to this
+        // scan: one of those writes could be a row that a later scan must return.
         if below < self.emptied.written_below {
             return Ok(());
         }

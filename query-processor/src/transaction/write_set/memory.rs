@@ -1,9 +1,9 @@
 //! The in-memory versions of a write set. Open scans share them, and read them in chunks of growing
 //! size.
 //!
-//! A scan must see the versions that existed when it was opened. Writes of later steps need no
+//! A scan must see the versions that existed when it was opened. Writes of later statements need no
 //! special handling, because the scan ignores them. Before any other change, such as a rollback or
-//! a spill, each affected scan gets a copy of its unread range.
+//! a spill, each affected scan gets a copy of the versions that it has not read yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -54,12 +54,13 @@ impl Unread {
 #[derive(Default)]
 struct Shared {
     keys: Keys,
-    /// The range that each open scan has yet to read, by scan number. An unfinished scan is either
-    /// here or in `copies`.
+    /// The key range that each open scan has yet to read, by scan number. Every unfinished scan has
+    /// an entry either in this map or in `copies`.
     unread: BTreeMap<u64, Unread>,
     copies: BTreeMap<u64, Vec<Change>>,
     opened: u64,
-    /// The scans in `unread` see only the steps below this one.
+    /// An upper bound on the steps (like PostgreSQL's command ids) whose writes the scans in
+    /// `unread` can see. Changes at or above this step do not affect them.
     seen_below: Step,
 }
 
@@ -71,9 +72,10 @@ impl Memory {
         MutexGuard::map(self.0.lock(), |shared| &mut shared.keys)
     }
 
-    /// Locks the map in order to change versions of step `since` or later: those of `key`, or of
-    /// any key if `key` is `None`. Each open scan that would see the change first gets a copy of
-    /// its unread range.
+    /// Locks the map so that the caller can change the versions of `key`, or of any key if `key` is
+    /// `None`. Only versions of step `since` (like PostgreSQL's command id) or later may be
+    /// changed. Each open scan that would see the change first gets a copy of the versions that it
+    /// has not read yet.
     pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
         let mut shared = self.0.lock();
         if since < shared.seen_below {
@@ -91,7 +93,8 @@ impl Memory {
         MutexGuard::map(shared, |shared| &mut shared.keys)
     }
 
-    /// Opens a scan that yields, for each key in `range`, its last write before step `before`.
+    /// Opens a scan that yields the last write of each key in `range`, ignoring the writes of step
+    /// `before` and later. Steps are like PostgreSQL's command ids.
     pub fn scan(&self, range: Range<Bytes>, direction: Direction, before: Step) -> Scan {
         let (mut shared, size) = (self.0.lock(), FIRST_CHUNK.get());
         let mut unread = Unread { range, direction, before };
@@ -110,7 +113,8 @@ impl Memory {
 pub struct Scan {
     chunk: std::vec::IntoIter<Change>,
     size: usize,
-    /// The shared state and this scan's number, if more changes may follow.
+    /// The write set's shared state and this scan's id in it. `None` if no changes follow after
+    /// `chunk`.
     rest: Option<(Arc<Mutex<Shared>>, u64)>,
 }
 
@@ -155,7 +159,7 @@ mod tests {
     use crate::transaction::write_set::Version;
 
     #[test]
-    fn later_writes_do_not_force_an_open_write_set_scan_to_copy_its_range() {
+    fn open_write_set_scan_is_not_copied_when_a_later_statement_writes() {
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         let memory = Memory::default();
         let write = |number: u32, step: Step| {

@@ -98,7 +98,8 @@ impl Sizes {
 pub struct WriteSet {
     /// The versions that have not been spilled. They are newer than everything in `spilled`.
     memory: Memory,
-    /// The keys of the versions in memory, in the order of their steps.
+    /// The step (like PostgreSQL's command id) and key of each version in memory, in ascending
+    /// order of step.
     log: Vec<(Step, Bytes)>,
     sizes: Sizes,
     spilled: Spilled,
@@ -126,7 +127,8 @@ impl WriteSet {
         self.sizes.user
     }
 
-    /// Adds a version, which must belong to the newest step.
+    /// Adds a version of `key`. No existing version may have a later `step` (like PostgreSQL's
+    /// command id) than the new one.
     pub fn insert(&mut self, key: Bytes, mut version: Version) {
         self.emptied.note_write(&key, version.step, version.write.value.is_none());
         let mut memory = self.memory.change(Some(&key[..]), version.step);
@@ -143,18 +145,21 @@ impl WriteSet {
         versions.push(version);
     }
 
-    /// The class of the newest version of `key`, if that is in memory.
+    /// The conflict class of the newest version of `key`. Returns `None` if that version is not in
+    /// memory.
     pub fn class_in_memory(&self, key: &[u8]) -> Option<Option<ConflictClass>> {
         Some(self.memory.read().get(key)?.last()?.write.class)
     }
 
-    /// Changes the newest value of `key` in place, if that is in memory.
+    /// Applies `update` in place to the newest value of `key`. Returns `None` if that value is not
+    /// in memory.
     pub fn update<T>(&mut self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
         let mut memory = self.memory.change(Some(key), 0);
         memory.get_mut(key)?.last_mut()?.write.value.as_mut().map(update)
     }
 
-    /// The last write of `key` before step `before`; the inner `None` is a deletion.
+    /// The last write of `key` before step `before` (like PostgreSQL's command id). `Some(None)`
+    /// means that the key was deleted.
     pub fn get(&self, key: &[u8], before: Step) -> SqlResult<Option<Option<Bytes>>> {
         if let Some(version) = self.memory.read().get(key).and_then(|all| visible(all, before)) {
             return Ok(Some(version.write.value.clone()));
@@ -167,8 +172,8 @@ impl WriteSet {
         Ok(found.map(|version| version.write.value.as_deref().map(Bytes::copy_from_slice)))
     }
 
-    /// Whether `key` was written in step `since` or later, by a statement whose nesting depth
-    /// satisfies `is_wanted`.
+    /// Whether `key` was written by a statement whose nesting depth satisfies `is_wanted`. Only
+    /// writes from step `since` on count; steps are like PostgreSQL's command ids.
     pub fn was_written(
         &self,
         key: &[u8],
@@ -185,9 +190,9 @@ impl WriteSet {
         Ok(step.is_some_and(|step| step >= since))
     }
 
-    /// Yields, for each key in the range, its last write before step `before`. Later changes of the
-    /// write set do not affect the iterator. Returns `None` if the range certainly has no such
-    /// write.
+    /// Yields the last write of each key in the range, ignoring the writes of step `before` (like
+    /// PostgreSQL's command id) and later. Later changes of the write set do not affect the
+    /// iterator. Returns `None` if the range certainly has no such write.
     pub fn changes(
         &self,
         (start, end): (&Bytes, &Bytes),
@@ -216,7 +221,7 @@ impl WriteSet {
         })))
     }
 
-    /// Discards the versions of step `step` and later.
+    /// Discards the versions written in `step` (like PostgreSQL's command id) or later.
     pub fn roll_back_to(&mut self, step: Step) {
         let mut memory = self.memory.change(None, step);
         while let Some((_, key)) = self.log.pop_if(|(written_in, _)| *written_in >= step) {
@@ -253,9 +258,9 @@ impl WriteSet {
         keys.iter().filter_map(|key| self.remove(key)?.value).collect()
     }
 
-    /// Removes and returns, in key order, the values that were written in `step`, which must be the
-    /// newest step. Takes only the keys that satisfy `is_wanted` and have no other version. If this
-    /// fails, the caller must roll the step back.
+    /// Removes and returns, in key order, the values that were written in `step` (like PostgreSQL's
+    /// command id), which must be the newest step. Takes only the keys that satisfy `is_wanted` and
+    /// were not also written in an earlier step. If this fails, the caller must roll the step back.
     pub fn take_new(
         &mut self,
         step: Step,
@@ -311,8 +316,8 @@ impl WriteSet {
         self.spilled.compact(directory)
     }
 
-    /// Removes the spilled runs, and returns the combined write of each of their keys, in key
-    /// order.
+    /// Removes the spill files from the write set. Returns each of their keys, in key order, with
+    /// its versions merged into one write.
     pub fn take_spilled(&mut self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
         self.emptied.forget_since(0);
         std::mem::take(&mut self.spilled).claims()

@@ -1,8 +1,9 @@
-//! An indexed run: a sorted part of a write set in a temporary file, with point lookups and range
-//! scans in both directions.
+//! One spill file of a write set. It is sorted by key, and supports point lookups and range scans
+//! in both directions.
 //!
-//! The file is a sequence of blocks, and a block a sequence of entries: a key with its encoded
-//! versions, newest first. The last key of each block and a Bloom filter stay in memory.
+//! The file is a sequence of blocks, and a block is a sequence of entries. An entry is a key with
+//! its encoded versions, newest first. The last key of each block and a Bloom filter stay in
+//! memory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -134,7 +135,7 @@ impl IndexedRun {
         Ok(position.ok().map(|position| entries[position].1.clone()))
     }
 
-    /// The entries in `start..end`, one block at a time.
+    /// Iterates over the entries in `start..end`, reading one block of the file at a time.
     pub fn range(
         self: &Arc<Self>,
         (start, end): (Bytes, Bytes),

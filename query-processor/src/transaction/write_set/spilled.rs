@@ -1,8 +1,8 @@
 //! The sorted files (runs) to which one write set has spilled, and their merge.
 //!
-//! A version of a key is stored as its step (8 bytes), its statement's nesting depth (4 bytes) and
-//! a `Claim` without a key. A run is never modified: a rollback only hides the versions of the
-//! undone steps.
+//! A version of a key is stored as its step (8 bytes; like PostgreSQL's command id), its
+//! statement's nesting depth (4 bytes), and its value and conflict class, encoded as a `Claim`
+//! without a key. A run is never modified: a rollback only hides the versions of the undone steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ const HEADER_BYTES: usize = 22;
 struct SpilledRun {
     run: Arc<IndexedRun>,
     level: u32,
-    /// This run's versions from this step or a later one were rolled back, and must be ignored.
+    /// The versions in this file whose step (like PostgreSQL's command id) is `valid_below` or
+    /// later were rolled back, and must be ignored.
     valid_below: Step,
     /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,
@@ -47,9 +48,9 @@ impl SpilledRun {
     }
 }
 
-/// The encoded versions of one key in each spilled run (sorted file) that has the key, newest run
-/// first. Each comes with the run's `valid_below`, the step from which its versions were rolled
-/// back.
+/// The encoded versions of one key in each spill file that has the key, newest file first. Each
+/// entry also holds the file's `valid_below`: versions of that step (like PostgreSQL's command id)
+/// or a later one were rolled back.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
 /// Encodes a version for a spill file. A delta is stored as an ordinary update of the whole row. A
@@ -91,7 +92,7 @@ fn find_in(
     Ok(None)
 }
 
-/// All keys that can be spilled.
+/// The key range of all user tables. Only keys in this range are spilled to disk.
 fn user_keys() -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
 }
@@ -182,7 +183,8 @@ impl Spilled {
         Ok(None)
     }
 
-    /// Yields, for each spilled key in `range`, its last write before step `before`.
+    /// Yields the last write of each spilled key in `range`, ignoring the writes of step `before`
+    /// and later. Steps are like PostgreSQL's command ids.
     pub fn changes(
         &self,
         range: (Bytes, Bytes),
@@ -197,8 +199,8 @@ impl Spilled {
             .filter_map(move |entry| entry.and_then(visible).transpose())
     }
 
-    /// Yields one claim for each spilled key, in key order: the key's last value, with the
-    /// strongest conflict class among its versions.
+    /// Yields one `Claim` (a write or lock) for each spilled key, in key order. It has the key's
+    /// last value and the strongest conflict class among the key's versions.
     pub fn claims(&self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
         let fold = |(key, parts): (Bytes, Parts)| {
             let mut last: Option<BufferedWrite> = None;

@@ -133,8 +133,8 @@ impl<'a> Aliases<'a> {
                 }
                 (None, _) => &self.catalog.relation(range.relation)?.name,
             };
-            // A lowered tree refers to a whole row by the FROM item's unqualified name. That name
-            // must differ from all column names, or the binder would resolve it to the column.
+            // The generated syntax refers to a whole row by the FROM item's unqualified name. That
+            // name must differ from all column names, or the binder would resolve it to the column.
             let is_bare = self.is_executable && range.reads_whole_row;
             let name = unique(name, |name| {
                 self.visible_ranges.contains(name) || is_bare && self.is_column_name(name)
@@ -142,9 +142,10 @@ impl<'a> Aliases<'a> {
             self.reserve(&name);
             self.ranges.insert(item.range, name);
         }
-        // Choose the unqualified column names that new names must not collide with. For display
-        // these are only this query's own, as in PostgreSQL. For the binder they include those of
-        // the enclosing queries.
+        // Collect in `reserved` the column names that are printed without a table qualifier;
+        // generated names must not collide with them. In SQL for display, only this query's names
+        // count, as in PostgreSQL. In SQL that will be bound again, the names of the enclosing
+        // queries count too.
         let first_bare = if self.is_executable { 0 } else { scope.bare_names };
         for item in &select.from {
             self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;
@@ -294,9 +295,9 @@ impl<'a> Aliases<'a> {
         Some(columns)
     }
 
-    /// Gives the columns in `natural` distinct names that avoid `reserved`. Columns that existed
-    /// when the tree was bound get their names first, so on a clash the column that was added later
-    /// is renamed.
+    /// Makes the column names in `natural` distinct from each other and from the names in
+    /// `reserved`. Columns that existed when the definition was bound are named first, so on a
+    /// clash the column that was added later is renamed.
     fn distinct_names(
         &self,
         index: usize,

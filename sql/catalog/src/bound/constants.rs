@@ -26,7 +26,8 @@ pub(super) fn current_fields<'v, T>(
     Some(fields.iter().map(|(name, ty, _)| (*ty, value_of(name))).collect())
 }
 
-/// The text of a `reg*` constant as far as it is known without a catalog.
+/// The text of a `reg*` constant, produced without a session or catalog in which to look up the
+/// object's name.
 pub(super) fn object_without_session(ty: Oid, object: Oid) -> Option<String> {
     output(&NoSession::default(), ty, &Datum::Oid(object)).ok()
 }

@@ -66,8 +66,8 @@ fn lowered_or_parsed<T>(
 /// the tree was not updated, lowering would treat the renamed field as newly added and give it the
 /// value NULL.
 fn has_current_fields(tree: &Tree, catalog: &Catalog) -> bool {
-    // Skip the columns of the owning table (`composite` is 0) and dropped fields (the name is
-    // empty).
+    // Check only the fields of composite types. Skip table columns (`composite` is 0) and dropped
+    // fields (the name is empty).
     let fields = || tree.fields.iter().filter(|one| one.composite != 0 && !one.name.is_empty());
     let composites: BTreeSet<_> = fields().map(|field| field.composite).collect();
     composites.into_iter().all(|composite| {

@@ -15,8 +15,9 @@ pub struct IndexBuild {
     /// The [`unicode_version`] of the binary that built the index; `None` if the entries do not
     /// depend on Unicode data.
     pub unicode_version: Option<String>,
-    /// If set, the reason why the index's entries may not match its definition. This concerns
-    /// entries that were written while the index's expressions were still stored as SQL text.
+    /// If set, the reason why the index's entries may not match its definition. Only entries
+    /// written while the index's expressions were still stored as plain SQL text, rather than as
+    /// bound trees, can be affected.
     pub suspicion: Option<String>,
 }
 

@@ -46,7 +46,8 @@ use tree::{Node, Root};
 
 const PREFIX: &str = "/*bound:1:";
 
-/// Splits off a leading bound definition: its encoded tree, its SQL and the remaining text.
+/// Parses the stored definition at the start of `text`. Returns its encoded bound tree, its SQL,
+/// and the text that follows it.
 fn split(text: &str) -> Option<(&str, &str, &str)> {
     let (length, rest) = text.strip_prefix(PREFIX)?.split_once(':')?;
     let (tree, rest) = rest.split_once('*')?;
@@ -66,7 +67,8 @@ pub fn sql(text: &str) -> &str {
     }
 }
 
-/// The members of a comma-separated list of stored expressions, such as `pg_index.indexprs`.
+/// Splits a comma-separated list of stored expressions, such as `pg_index.indexprs`, into the
+/// expressions.
 pub fn split_list(mut text: &str) -> Vec<String> {
     let mut members = Vec::new();
     while let Some((_, _, rest)) = split(text)
@@ -86,7 +88,7 @@ pub fn split_list(mut text: &str) -> Vec<String> {
     members
 }
 
-/// An index or partition key expression as messages show it.
+/// The text with which error messages show a stored index or partition key expression.
 pub fn key_label(text: &str) -> String {
     if let Some(tree) = Tree::decode(text) {
         return tree.label;
@@ -157,13 +159,15 @@ impl Tree {
         }
     }
 
-    /// The names of the owning table's columns that the tree reads, in order of first use.
+    /// The names of the columns that the expression reads from the table it belongs to, in order of
+    /// first use.
     pub fn own_columns(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().filter(|field| field.composite == 0).map(|field| field.name.as_str())
     }
 
-    /// The objects that the tree depends on. A field is returned as a `Reference::Column`, with the
-    /// OID of its table or, for a standalone composite type, the OID of the type.
+    /// The objects that the stored expression or query depends on. A column or a composite type's
+    /// field is returned as a `Reference::Column`. Its OID is that of the table or, for a
+    /// standalone composite type, of the type.
     pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
         let resolve = |reference: &Reference| {
             let Reference::Field(field) = reference else { return Some(*reference) };

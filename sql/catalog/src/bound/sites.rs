@@ -9,7 +9,8 @@ use crate::{
     AttributeNumber, Catalog, ConstraintKind, Descriptor, IndexKey, Relation, Routine, UserTypeKind,
 };
 
-/// The part of an object that a definition belongs to.
+/// Where in a catalog object a stored expression or query is kept, for example in a column's
+/// default or a CHECK constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Site {
     Default(AttributeNumber),
@@ -27,8 +28,8 @@ pub enum Site {
     Routine,
 }
 
-/// The purpose of a definition, which decides its scope, its type and the constructs that it may
-/// contain.
+/// What a stored expression or query is used for, such as a column default. The usage decides which
+/// names it can refer to, its result type and the constructs that it may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     Default(SqlType),
@@ -48,7 +49,7 @@ pub enum Usage {
     Query,
 }
 
-/// The object whose columns or arguments a definition may name.
+/// The relation or routine whose columns or arguments a stored expression may refer to.
 #[derive(Clone, Copy)]
 pub enum Owner<'a> {
     None,

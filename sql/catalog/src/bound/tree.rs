@@ -22,7 +22,8 @@ pub struct Tree {
     pub references: BTreeSet<Reference>,
     /// Whether the expression's result depends on Unicode or ICU tables.
     pub uses_unicode: bool,
-    /// If the tree is an index or partition key, its text in error messages. Otherwise empty.
+    /// If the tree is an index or partition key expression, the text with which error messages show
+    /// it. Otherwise empty.
     pub label: String,
 }
 
@@ -46,16 +47,16 @@ pub enum Reference {
     Routine(Oid),
     Operator(Oid),
     Cast(Oid),
-    /// A primary key that a GROUP BY relies on.
+    /// A primary key constraint that lets the query select columns that are not in its GROUP BY.
     Constraint(Oid),
     Collation(Oid),
     /// An extension, or any other object named by a `reg*` constant.
     Object(Oid),
 }
 
-/// A field of the composite type `composite` or, if `composite` is 0, a column of the owning table.
-/// Fields are identified by name, because partitions and child tables share their parent's
-/// expressions but may number their columns differently.
+/// A field of the composite type `composite` or, if `composite` is 0, a column of the table that
+/// the expression belongs to. Fields are identified by name, because partitions and child tables
+/// share their parent's expressions but may number their columns differently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     pub composite: Oid,
@@ -90,7 +91,7 @@ pub enum Value {
     /// The value's text output with ISO dates and the time zone UTC. This form parses to the same
     /// value under all settings.
     Text(String),
-    /// An enum label, by its sort position.
+    /// An enum value, identified by its label's sort position (`pg_enum.enumsortorder`).
     Label(f32),
     Object(Oid),
     /// Each dimension is a lower bound and a length.
@@ -150,8 +151,8 @@ pub enum Node {
         range: usize,
         ty: Oid,
     },
-    /// A column of the owning table. `field` is an index into [`Tree::fields`], or `None` for the
-    /// whole row.
+    /// A column of the table that this stored expression belongs to. `field` is an index into
+    /// [`Tree::fields`], or `None` for a reference to the whole row.
     OwnColumn {
         row: OwnRow,
         field: Option<usize>,
@@ -160,7 +161,7 @@ pub enum Node {
     Output(usize),
     /// An unqualified column name in the ORDER BY clause of a VALUES list.
     BareColumn(String),
-    /// A 0-based function argument.
+    /// A reference to the function's argument at this 0-based position.
     Parameter(usize),
     /// `VALUE`, `CURRENT_DATE` and the like.
     Keyword(String),
@@ -178,7 +179,7 @@ pub enum Node {
     And(Vec<Node>),
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// `operand IS test`.
+    /// `operand IS …`, where `test` holds the keywords of the test.
     Test {
         operand: Box<Node>,
         test: String,
@@ -232,8 +233,9 @@ pub enum Node {
         collation: Collation,
     },
     Json(Box<Json>),
-    /// A value whose type differs from that of its target, such as a default for its column. The
-    /// cast is not stored; it is applied when the value is assigned.
+    /// A value that needs an assignment cast to its target's type, such as a default expression
+    /// whose type differs from its column's. The cast is not stored; it is applied when the value
+    /// is assigned.
     Assigned(Box<Node>),
 }
 
@@ -458,7 +460,7 @@ pub enum Grouping {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Range {
     pub alias: Option<String>,
-    /// The relation whose columns these are, or 0.
+    /// The OID of the relation that this FROM item reads, or 0 if the item is not a relation.
     pub relation: Oid,
     pub columns: Vec<RangeColumn>,
     /// How many leading columns were given an alias.

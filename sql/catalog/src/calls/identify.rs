@@ -33,7 +33,7 @@ impl Identified {
         Identified { name: Some(name.to_owned()), ..Self::unnamed(kind, Some(schema), identity) }
     }
 
-    /// An object that is not in a schema.
+    /// Identifies an object that does not belong to any schema.
     fn global(kind: &str, name: &str) -> Identified {
         let unnamed = Self::unnamed(kind, None, quote_identifier(name));
         Identified { name: Some(name.to_owned()), ..unnamed }

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advisory_function_name_selects_wait_scope_and_mode() {
+    fn advisory_lock_function_name_determines_waiting_scope_and_lock_mode() {
         let key = AdvisoryKey::default();
         let request = |name| {
             let request = lock_request(name, key)?;
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_keys_of_one_and_two_arguments_differ() {
+    fn advisory_lock_key_distinguishes_one_bigint_from_two_integers() {
         let one = key(&Arguments(&[Datum::Int8(-2)]));
         assert_eq!(one, AdvisoryKey { class: u32::MAX, object: u32::MAX - 1, part: 1 });
         let two = key(&Arguments(&[Datum::Int4(-1), Datum::Int4(7)]));

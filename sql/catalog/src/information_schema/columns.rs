@@ -37,7 +37,7 @@ fn requires_value(scope: &Scope<'_>, column: &Column) -> bool {
     false
 }
 
-/// The schema and `pg_type` name of the type under any domains.
+/// The schema and the `pg_type` name of a type or, for a domain, of its underlying base type.
 pub(super) fn udt_name(scope: &Scope<'_>, type_oid: Oid) -> (Oid, Datum) {
     let catalog = scope.catalog;
     let base = base_type(catalog, type_oid);

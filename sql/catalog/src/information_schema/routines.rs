@@ -23,7 +23,8 @@ fn is_owned(builder: &Builder<'_>, routine: &Routine) -> bool {
     privileges::has_privileges_of(scope.catalog, scope.context.current_role(), routine.owner)
 }
 
-/// The columns that name a type.
+/// The `information_schema` columns that describe a type: `data_type`, and the catalog, schema and
+/// name columns that start with `prefix`.
 fn type_columns(builder: &Builder<'_>, type_oid: Oid, prefix: &str) -> Vec<(String, Datum)> {
     let (schema, name) = columns::udt_name(builder.scope, type_oid);
     vec![
@@ -40,7 +41,8 @@ fn put(builder: &mut Builder<'_>, row: &[(&str, Datum)], types: Vec<(String, Dat
     builder.row(&row);
 }
 
-/// The columns that built-in and user-defined routines fill alike.
+/// The columns of `information_schema.routines` that are filled in the same way for built-in and
+/// user-defined routines.
 fn common(
     builder: &Builder<'_>,
     schema: Datum,

@@ -57,7 +57,8 @@ pub fn pg_operator(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// PostgreSQL's rows for the implemented casts, and the user-defined casts.
+/// The rows of `pg_cast`: PostgreSQL's rows for the built-in casts that Quorate implements, and a
+/// row for each user-defined cast.
 pub fn pg_cast(scope: &Scope<'_>) -> Vec<Row> {
     let exists = |row: &&Row| match row.get(1..3) {
         Some([Datum::Oid(source), Datum::Oid(target)]) => tables::cast(*source, *target).is_some(),
@@ -105,7 +106,8 @@ fn aggregate_row(aggregate: Oid, parts: &AggregateParts) -> Row {
     ]
 }
 
-/// PostgreSQL's rows for the implemented aggregates, and the user-defined aggregates.
+/// The rows of `pg_aggregate`: PostgreSQL's rows for the built-in aggregates that Quorate
+/// implements, and a row for each user-defined aggregate.
 pub fn pg_aggregate(scope: &Scope<'_>) -> Vec<Row> {
     let exists = |row: &&Row| match row.first() {
         Some(Datum::Oid(function)) => tables::function(*function).is_some(),

@@ -119,7 +119,7 @@ pub fn key_definition(scope: &Scope<'_>, relation: &Relation) -> Option<String> 
     Some(format!("{} ({})", partitioning.strategy.word(), parts.join(", ")))
 }
 
-/// A value without its type, as bounds are written.
+/// The SQL literal for a value in a partition bound, without a cast.
 fn value_text(value: &Datum, type_oid: Oid, context: &dyn EvalContext) -> String {
     let Ok(written) = input_output::output(context, type_oid, value) else {
         return "NULL".to_owned();
@@ -177,7 +177,8 @@ pub fn bound_text(scope: &Scope<'_>, relation: &Relation) -> Option<String> {
     })
 }
 
-/// A value as a constant in an expression, with a cast if it is quoted.
+/// The SQL text of a value as a constant in an expression. A quoted literal is followed by a cast
+/// to its type.
 fn constant_text(scope: &Scope<'_>, value: &Datum, type_oid: Oid) -> String {
     let written = value_text(value, type_oid, scope.context);
     let is_plain = matches!(type_oid, oid::INT4 | oid::BOOL) || !written.starts_with('\'');
@@ -328,8 +329,9 @@ fn range_condition(
     let mut equal: Vec<String> = Vec::new();
     for (place, (key, end)) in keys.iter().zip(ends).enumerate() {
         let End::Value(value) = end else {
-            // This column's end is MINVALUE or MAXVALUE. MINVALUE in a lower end, or MAXVALUE in an
-            // upper end, admits every key that equals the end in the earlier columns.
+            // This column's bound is MINVALUE or MAXVALUE. With MINVALUE in a lower bound, or
+            // MAXVALUE in an upper bound, every key that equals the bound in the earlier columns is
+            // inside the range.
             if equal.is_empty() {
                 return None;
             }

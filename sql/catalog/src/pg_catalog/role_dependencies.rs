@@ -1,4 +1,4 @@
-//! `pg_shdepend`.
+//! The rows of `pg_shdepend`, which lists the roles that objects depend on.
 
 use types::{Datum, Oid, Row, oid};
 
@@ -9,8 +9,9 @@ use super::constraints::{
 use crate::descriptor::Grant;
 use crate::scope::{Scope, letter};
 
-/// The rows of `pg_shdepend`, which lists the roles that objects depend on. Covers every database,
-/// and the current database's schemas, relations, types, functions and policies.
+/// The rows of `pg_shdepend`, which lists the roles that objects depend on. The objects covered are
+/// the databases themselves, and the current database's schemas, relations, types, functions and
+/// policies.
 pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
     let catalog = scope.catalog;
     let mut found = std::collections::BTreeSet::new();

@@ -205,7 +205,8 @@ pub fn is_visible(catalog: &Catalog, path: &[Oid], object: Oid) -> Option<bool> 
     )
 }
 
-/// The name, qualified if `path` does not find it.
+/// The name of a text search object, qualified with its schema unless the search path `path` finds
+/// it.
 pub fn name(catalog: &Catalog, path: &[Oid], object: Oid) -> Option<String> {
     let known = by_oid(catalog, object)?;
     if is_visible(catalog, path, object)? {

@@ -32,7 +32,7 @@ fn is_distinct((left, right): (Expr, Expr), negated: bool) -> Expr {
     Expr::IsDistinct(Box::new(ast::IsDistinctExpr { left, right, negated, location: NOWHERE }))
 }
 
-/// The test for the words after `IS [NOT]`.
+/// Converts the keywords after `IS [NOT]` to the `IsTest` that they name.
 fn test_named(words: &str) -> Option<IsTest> {
     let shape = words.strip_suffix(" WITH UNIQUE KEYS");
     let json = |kind: Option<&str>| IsTest::Json {
@@ -147,9 +147,9 @@ impl Lowering<'_> {
         })))
     }
 
-    /// Lowers `x IN (…)` to an IN list again instead of `= ANY`, because the optimizer matches the
-    /// IN lists of queries against the IN lists of index predicates. The casts on both sides are
-    /// removed; the binder adds them back.
+    /// Converts `x IN (…)` back to an IN list rather than to `= ANY`, because the optimizer matches
+    /// the IN lists of queries against the IN lists of index predicates. The casts on both sides
+    /// are removed; the binder adds them back.
     fn in_list(&mut self, pair: &Comparison, negated: bool) -> Option<Expr> {
         let (left, array) = match (&pair.left, &pair.right) {
             (Node::Cast { operand: left, .. }, Node::Cast { operand: array, .. }) => {

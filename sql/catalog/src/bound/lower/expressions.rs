@@ -143,8 +143,8 @@ impl Lowering<'_> {
         // columns yet.
         if self.is_pinned() && row != OwnRow::Policy && name == Some("tableoid") {
             let owner = self.owner.relation()?;
-            // A trigger's transition table is a virtual copy of the real table with another OID.
-            // Use the OID of the real table.
+            // For `tableoid` in a trigger's transition table, use the OID of the real table. The
+            // transition table is a virtual copy with a different OID.
             let copied = self.catalog.relation_of_row_type(owner.type_oid);
             let table = copied.filter(|_| owner.is_virtual()).map_or(owner.oid, |table| table.oid);
             return self
@@ -197,8 +197,8 @@ impl Lowering<'_> {
         left
     }
 
-    /// Lowers an AND or OR chain. If the first term is a chain of the same operator, it is
-    /// flattened into this chain, as the parser does.
+    /// Converts an AND or OR chain back to syntax. If the first term is a chain of the same
+    /// operator, it is flattened into this chain, as the parser does.
     fn connective(&mut self, terms: &[Node], is_and: bool) -> Option<Expr> {
         let (first, rest) = terms.split_first()?;
         let mut lowered = match self.node(first)? {
@@ -227,8 +227,8 @@ impl Lowering<'_> {
         Some(indirection(self.node(operand)?, steps, continues))
     }
 
-    /// Lowers array subscripts. They are not merged with subscripts of the operand, because
-    /// `(a[1:2])[1]` differs from `a[1:2][1]`.
+    /// Converts array subscripts back to syntax. They are not merged with subscripts of the
+    /// operand, because `(a[1:2])[1]` differs from `a[1:2][1]`.
     fn subscripts(&mut self, operand: &Node, subscripts: &[Subscript]) -> Option<Expr> {
         let base = self.node(operand)?;
         let steps = self.each(subscripts, |lowering, subscript| match subscript {

@@ -30,9 +30,9 @@ pub(super) enum Naming {
     /// Every function and operator is named so that the binder chooses exactly the overload that
     /// was stored.
     Pinned,
-    /// User-defined objects are named with their schema, and the binder resolves overloads again.
-    /// Used for nodes of cluster version 1, and to bind an expression again after a column's type
-    /// has changed.
+    /// User-defined functions and operators are named with their schema, and the binder resolves
+    /// overloads again. This naming is used to store definitions in the format of cluster version
+    /// 1, and to bind an expression again after a column's type has changed.
     Portable,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Lowering<'a> {
     level: Level,
 }
 
-/// The state of one query level.
+/// The state for the query or subquery that is being converted back to syntax.
 #[derive(Clone, Copy, Default)]
 struct Level {
     qualifies_columns: bool,
@@ -72,8 +72,8 @@ impl<'a> Lowering<'a> {
         self.each(queries, Self::statement)
     }
 
-    /// The SQL of the lowered tree. An expression is a single operand, so it can be embedded in
-    /// other SQL.
+    /// Converts the bound tree to SQL text. An expression is printed as a single operand, so it can
+    /// be embedded in other SQL.
     pub fn sql(self) -> Option<String> {
         match self.tree.root {
             Root::Expression(_) => self.expression().as_ref().map(syntax::deparse_operand),
@@ -97,8 +97,8 @@ impl<'a> Lowering<'a> {
         items.into_iter().map(|item| lower(self, item)).collect()
     }
 
-    /// Lowers an optional part. Returns `Some(None)` if the part is absent, and `None` if lowering
-    /// it fails.
+    /// Applies `lower` to an optional part of the tree, to convert it back to syntax. Returns
+    /// `Some(None)` if the part is absent, and `None` if the conversion fails.
     fn optional<T, U>(
         &mut self,
         part: Option<T>,

@@ -102,8 +102,8 @@ impl Lowering<'_> {
         Some(ast::OnConflict { target, action, location: NOWHERE })
     }
 
-    /// Lowers the target of `ON CONFLICT (keys) WHERE predicate`, which selects the arbiter index.
-    /// As in CREATE INDEX, column names in it are not qualified.
+    /// Converts the target of `ON CONFLICT (keys) WHERE predicate`, which selects the arbiter
+    /// index, back to syntax. As in CREATE INDEX, column names in it are not qualified.
     fn inference(&mut self, conflict: &Conflict) -> Option<ConflictTarget> {
         let qualifies_columns = std::mem::take(&mut self.level.qualifies_columns);
         let elements = self.each(&conflict.keys, |lowering, key| {

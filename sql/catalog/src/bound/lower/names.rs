@@ -23,9 +23,9 @@ impl Lowering<'_> {
         Some(self.is_pinned().then(|| "pg_catalog".to_owned()).into_iter().collect())
     }
 
-    /// The qualifiers of a user-defined function or operator: its schema, preceded by its OID under
-    /// `Naming::Pinned`. The OID stands where a database name would, and makes the binder choose
-    /// exactly that object.
+    /// The name qualifiers of a user-defined function or operator. Normally this is just its
+    /// schema. Under `Naming::Pinned`, the object's OID comes first, in the place of a database
+    /// name, and makes the binder choose exactly that object.
     fn user_defined_qualifiers(&self, object: Oid, schema: Oid) -> Option<Vec<String>> {
         let pin = self.is_pinned().then(|| object.to_string());
         Some(pin.into_iter().chain([self.schema_name(schema)?]).collect())
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn bpchar_and_bit_without_modifier_get_no_length() {
+    fn bpchar_and_bit_type_names_are_deparsed_without_an_implied_length() {
         for (oid, expected) in [(oid::BPCHAR, "bpchar"), (oid::BIT_ARRAY, "\"bit\"[]")] {
             let name = builtin_type_name(Type::new(oid)).expect("a built-in type");
             assert_eq!(name.to_string(), expected);

@@ -36,7 +36,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// Brings the FROM items of a query into scope, and calls `lower` with its lowered WITH clause.
+    /// Brings the FROM items of `query` into scope, converts its WITH clause to syntax, and calls
+    /// `lower` with that clause.
     fn in_level<T>(
         &mut self,
         query: &Query,
@@ -115,8 +116,8 @@ impl Lowering<'_> {
         Some(left)
     }
 
-    /// Lowers an operand of a set operation. As in the parser, an operand without WITH, ORDER BY,
-    /// LIMIT, OFFSET or locking clauses is reduced to its body.
+    /// Converts an operand of a set operation back to syntax. As in the parser, an operand without
+    /// WITH, ORDER BY, LIMIT, OFFSET or locking clauses is reduced to its body.
     fn set_operand(&mut self, operand: &Query) -> Option<QueryBody> {
         let query = self.query(operand)?;
         let is_bare = query.with.is_none()
@@ -150,8 +151,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// Lowers the select list. The binder distinguishes the items by their `location`, so each item
-    /// gets its index in the list as its location.
+    /// Converts the select list back to syntax. The binder distinguishes the items by their
+    /// `location`, so each item gets its index in the list as its location.
     pub(super) fn targets(&mut self, select: &Select) -> Option<Vec<ast::SelectItem>> {
         self.each(select.targets.iter().zip(0..), |lowering, ((name, node), location)| {
             let is_implied = lowering.aliases.column_name(node).as_ref() == Some(name);

@@ -27,8 +27,8 @@ pub enum Style<'a> {
 
 /// Indentation of a nested query.
 const QUERY_INDENT: i32 = 8;
-/// From this many columns on, indentation grows at a quarter of the rate and wraps around, so that
-/// deep nesting does not produce huge output.
+/// The indentation, in characters, above which further indentation grows at a quarter of the rate
+/// and wraps around. This keeps deeply nested SQL from producing huge output.
 const INDENT_LIMIT: i32 = 40;
 
 pub struct Printer<'a> {
@@ -45,7 +45,7 @@ pub struct Printer<'a> {
     ctes: Vec<&'a str>,
 }
 
-/// The state of one query level.
+/// The printer's state for the query or subquery that it is printing.
 #[derive(Clone, Copy, Default)]
 struct Level<'a> {
     indent: i32,

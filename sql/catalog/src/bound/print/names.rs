@@ -1,4 +1,5 @@
-//! The current names of the objects that a tree refers to, qualified as far as the style needs.
+//! Prints the current names of the objects that a stored expression or query refers to, with a
+//! schema where the output style requires one.
 
 use functions::tables;
 use types::{Oid, oid};

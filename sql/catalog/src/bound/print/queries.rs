@@ -271,8 +271,9 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// Prints a key of ORDER BY or DISTINCT ON. There an unqualified name resolves to an output
-    /// column first, so an input column is qualified if a different output has the same name.
+    /// Prints a key of ORDER BY or DISTINCT ON. In these clauses an unqualified name resolves to an
+    /// output column first. So an input column is printed with its table name if a different output
+    /// column has the same name.
     fn output_key(&mut self, key: &'a Node, names: &[&str]) -> Option<()> {
         let (level, node) = (self.level, self.selected(key));
         if let Some(column) = self.aliases.column_name(node) {
