@@ -42,8 +42,9 @@ pub const fn relation(mine: ConflictClass, other: ConflictClass) -> Relation {
     TABLE[index(mine)][index(other)]
 }
 
-/// The index of a class in the conflict history. Reads are not tracked: a shard's timestamps only
-/// increase, so every later writer is already ordered after a committed read.
+/// The index of a conflict class in the conflict history's per-key timestamps, or `None` for
+/// `Read`. Reads need no tracking: a shard's timestamps only increase, so every later writer is
+/// already ordered after a committed read.
 pub(crate) const fn tracked_index(class: ConflictClass) -> Option<usize> {
     match class {
         ConflictClass::Read => None,
@@ -51,7 +52,8 @@ pub(crate) const fn tracked_index(class: ConflictClass) -> Option<usize> {
     }
 }
 
-/// For each tracked class, whether it conflicts with `mine`.
+/// For each conflict class that the conflict history tracks (all but `Read`), whether it conflicts
+/// with the class `mine`.
 pub(crate) const fn conflicting(mine: ConflictClass) -> [bool; TRACKED_CLASSES] {
     let row = TABLE[index(mine)];
     [

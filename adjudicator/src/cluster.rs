@@ -205,8 +205,10 @@ impl Cluster {
         self.router.map.shards().map(|shard| self.router.leader(shard))
     }
 
-    /// Asks each shard that this node leads to adjust its timestamp lead to `readers`, and to close
-    /// the highest timestamp that it can close without waiting. Returns the closed timestamps.
+    /// Asks each shard that this node leads to close the highest timestamp that it can close
+    /// without waiting, and returns these closed timestamps for pushing to other nodes. Also tells
+    /// each shard how far ahead of the clock to choose commit timestamps, which depends on whether
+    /// `readers` has any subscribers.
     pub(crate) async fn close_for_push(&self, readers: &Readers) -> Vec<PushedClosedTimestamp> {
         let mut answers = Vec::new();
         for (shard, leader) in self.router.shards.iter().zip(self.leaders()) {
@@ -215,7 +217,7 @@ impl Cluster {
             }
             let lead_nanos = readers.lead(*shard.published.append_nanos.lock());
             let (reply, answer) = oneshot::channel();
-            // An overloaded shard skips this round.
+            // If the shard's inbox is full, no closed timestamp is pushed for that shard this time.
             if shard.inbox.try_send(Request::PushClosedTimestamp { lead_nanos, reply }).is_ok() {
                 answers.push(answer);
             }
@@ -249,8 +251,9 @@ impl Cluster {
         }
     }
 
-    /// Starts a planned transfer of a shard that this node leads. The future yields the handover
-    /// once the shard has finished its commits, or `None` if the shard is not the leader or is
+    /// Starts a planned leader transfer of a shard that this node leads. Once the shard has
+    /// finished its commits in progress, the future yields the `Handover`: the state to send to the
+    /// next leader. It yields `None` if this node does not lead the shard or the shard is
     /// overloaded.
     pub fn drain(&self, shard: ShardId) -> (TransferGuard, BoxFuture<Option<Arc<Handover>>>) {
         let ((reply, handover), (guard, ended)) = (oneshot::channel(), oneshot::channel());
@@ -260,7 +263,8 @@ impl Cluster {
         (TransferGuard { _ended: guard }, Box::pin(async move { handover.await.ok() }))
     }
 
-    /// Passes the current leader's handover to this node's task for the shard.
+    /// In a planned leader transfer to this node, passes the state received from the current leader
+    /// (`handover`) to this node's task for the shard.
     pub async fn offer(&self, shard: ShardId, handover: Handover) {
         let Some(shard) = self.router.shards.get(shard.0 as usize) else { return };
         let (taken, done) = oneshot::channel();
@@ -326,8 +330,9 @@ impl Cluster {
             ShardStatus::Committed { tau_commit } => {
                 return Some(Outcome::Committed { tau_commit });
             }
-            // `OtherShardDecides` also means that the commit is not in this shard's journal. A
-            // caller that does not know the deciding shard repeats the query for every shard.
+            // Like `NotCommitted`, `OtherShardDecides` means that the commit is not in this shard's
+            // journal. A caller that does not know the deciding shard repeats the query for every
+            // shard.
             ShardStatus::NotCommitted | ShardStatus::OtherShardDecides { .. } => {
                 return Some(refused(before.floor));
             }
@@ -368,7 +373,8 @@ impl TimestampCloser for Cluster {
 
 impl Commit for Cluster {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
-        // Spawned, so that dropping the future does not cancel the commit.
+        // Run the commit in a task of its own, so that dropping the returned future does not cancel
+        // it.
         let task = tokio::spawn(self.route(request).run());
         Box::pin(async move {
             task.await.unwrap_or_else(|_| Outcome::Unknown {
@@ -404,8 +410,9 @@ impl DeliverySink for Cluster {
                 let up_to = delivery.watermark;
                 let delivered =
                     Request::Delivered { after, up_to, committed: Arc::clone(&committed) };
-                // If a full inbox drops this message, the shard notices the gap in the deliveries
-                // and keeps assuming that the keys it voted for were written, which is safe.
+                // A failed send is safe to ignore. If the inbox is full, the shard later notices
+                // that it has missed a delivery, and keeps assuming that the transactions it voted
+                // for have committed.
                 let _ = shard.inbox.try_send(delivered);
             }
         }

@@ -1,24 +1,28 @@
-//! The limits and timeouts of an adjudicator, and the mutations that tests inject.
+//! The limits and timeouts of an adjudicator, and the deliberate bugs (`Mutation`) that tests
+//! inject.
 
-/// The conflict history covers 6 minutes. Older transactions are validated against storage.
+/// How far back the conflict history reaches: 6 minutes. A transaction with an older snapshot is
+/// validated against storage instead.
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp that needs it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// When the ceiling is raised in order to close a timestamp, it is set this far above that
-/// timestamp, unless the normal distance (`stride_nanos`) is smaller. A new leader commits nothing
-/// until the previous leader's ceiling has passed. So while timestamps are being closed for
-/// readers, a failover takes between two thirds of this duration and all of it.
+/// How far above a timestamp the ceiling is set when it is raised in order to close that timestamp.
+/// If the normal distance (`stride_nanos`) is smaller, it is used instead. This value limits
+/// failover time: a new leader commits nothing until the clock has passed the previous leader's
+/// ceiling. So while timestamps are being closed for readers, a failover takes between two thirds
+/// of this duration and all of it.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
 /// A shard votes only if its ceiling is at least this far ahead, so that the deciding shard has
 /// time to choose a commit timestamp under it.
 pub const MINIMUM_ROOM_NANOS: u64 = STRIDE_NANOS / 4;
 /// Timestamps further than this ahead of the clock are refused.
 pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
-/// How long a participant that has received no decision waits to learn the outcome from the
-/// journals. After this time it records the transaction's keys as written at `tau_max`.
+/// How long a shard that has voted yes and received no decision waits for the crossbar to deliver
+/// the transaction's outcome. After this time it assumes a commit, and records the transaction's
+/// keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
-/// The limit on appends in flight grows by one for each multiple of this duration in the measured
-/// append latency. With a distant quorum, a commit therefore waits at most this long for its
+/// Scales the limit on concurrent journal appends: the limit is the measured append latency divided
+/// by this duration. With a distant quorum, a commit therefore waits at most this long for its
 /// journal entry to be sent. With a nearby quorum the limit stays low, so entries are few and
 /// large.
 pub const ENTRY_NANOS: u64 = 1_000_000;
@@ -33,7 +37,7 @@ const _: () = assert!(MINIMUM_ROOM_NANOS < CLOSING_STRIDE_NANOS / 3 * 2);
 pub struct Config {
     pub stride_nanos: u64,
     pub minimum_room_nanos: u64,
-    /// The initial timestamp lead.
+    /// The initial timestamp lead: how far ahead of the clock the shard chooses commit timestamps.
     /// [`Input::PushClosedTimestamp`](crate::Input::PushClosedTimestamp) changes it.
     pub lead_nanos: u64,
     pub max_ahead_nanos: u64,
@@ -59,8 +63,9 @@ pub struct Config {
     pub max_batch_bytes: usize,
     /// The maximum number of waiting requests to close a timestamp.
     pub max_close_requests: usize,
-    /// The size limits for the conflict history's keys and for the transaction outcomes in a
-    /// handover. Beyond a limit, the oldest entries are left out.
+    /// The size limits, in bytes, for the state that is handed to the next leader in a planned
+    /// leader transfer: one for the conflict history's keys, one for the transaction outcomes.
+    /// Beyond a limit, the oldest entries are left out.
     pub max_handover_key_bytes: usize,
     pub max_handover_outcome_bytes: usize,
     /// Seeds the conflict history's hash function.
@@ -107,37 +112,43 @@ impl Config {
 /// A protocol rule that a test disables, to prove that the checkers detect the violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutation {
-    /// Votes without placing fences.
+    /// Injected bug: a shard votes yes without fencing the transaction's keys.
     DropFence,
-    /// A new leader accepts every `tau_start` and starts at time zero.
+    /// Injected bug: a new leader has no floor. It accepts every `tau_start`, and may commit at any
+    /// timestamp above zero.
     ForgetFloor,
-    /// Commits above the votes' `tau_max`.
+    /// Injected bug: the deciding shard commits at a timestamp above the `tau_max` of the votes.
     IgnoreTauMax,
-    /// Replies *committed* before the append is durable.
+    /// Injected bug: the shard replies *committed* before the journal append is durable.
     AcknowledgeBeforeDurable,
-    /// A shard that has voted for a transaction and receives no decision treats the transaction as
-    /// aborted.
+    /// Injected bug: a shard that has voted for a transaction and receives no decision treats the
+    /// transaction as aborted.
     AbortOnLostDecision,
     /// The shard may give a new commit the highest timestamp that it has already used.
     ReuseTimestamp,
-    /// Skips the conflict check for written keys.
+    /// Injected bug: the adjudicator skips the conflict check for written keys.
     SkipWriteCheck,
-    /// Closes timestamps above the durable ceiling.
+    /// Injected bug: the shard closes timestamps above its durable ceiling.
     CloseAboveCeiling,
-    /// Closes a timestamp while entries at or below it are in flight.
+    /// Injected bug: the adjudicator closes a timestamp although commits at or below it are still
+    /// being appended to the journal.
     CloseOverInFlight,
-    /// The leader commits at or below a closed timestamp that it has already pushed to other nodes.
+    /// Injected bug: the leader commits at or below a closed timestamp that it has already pushed
+    /// to other nodes.
     ForgetPushedTimestamp,
-    /// Decides a repeated request again.
+    /// Injected bug: the adjudicator decides a repeated request again, instead of returning its
+    /// recorded outcome.
     ForgetOutcomes,
-    /// Sends an abort to the participants although a predecessor may have committed the
-    /// transaction.
+    /// Injected bug: the deciding shard tells the participants that a transaction is aborted,
+    /// although an earlier leader of the shard may have committed it.
     AbortWithoutAuthority,
-    /// The leader sends its handover to its successor while a transaction that it voted for is
-    /// still undecided.
+    /// Injected bug: in a planned leader transfer, the leader hands its state to its successor
+    /// while a transaction that it voted for is still undecided.
     HandOverOpenVotes,
-    /// Adopts a handover although another node has been the leader since it was sent.
+    /// Injected bug: a new leader adopts the state that an earlier leader handed over, although
+    /// another node has been the leader since.
     AdoptFromAnyTerm,
-    /// Adopts a handover although its sender has appended to the journal since sending it.
+    /// Injected bug: a new leader adopts the conflict history that the old leader handed over,
+    /// although the old leader has appended to the journal since sending it.
     AdoptAtAnyPosition,
 }

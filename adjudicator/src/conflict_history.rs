@@ -26,7 +26,9 @@ const FIRST_SLOTS: usize = 64;
 const SORTED_INDEX_IDLE_RECORDS: u64 = 200_000;
 /// The most expired entries that one call to `record` evicts.
 const MAX_EXPIRED_PER_RECORD: usize = 4;
-/// Tables are hashed into this many groups, each with one last-commit timestamp.
+/// The conflict history hashes tables into this many groups, and keeps the time of the last commit
+/// to each group. A range check can be skipped if its table's group has no commit since the
+/// snapshot.
 const TABLE_GROUPS: usize = 61;
 
 #[derive(Clone, Copy, Debug)]
@@ -83,8 +85,8 @@ pub struct ConflictHistory {
     seed: u64,
     sorted_index: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
-    /// The timestamp of the last commit in each group of tables. The vector is empty until the
-    /// first commit.
+    /// The timestamp of the last commit to each group of tables; tables are hashed into
+    /// `TABLE_GROUPS` groups. The vector is empty until the first commit.
     table_commits: Vec<Timestamp>,
 }
 
@@ -174,7 +176,8 @@ impl ConflictHistory {
         conflict(entry, class, tau_start)
     }
 
-    /// A key in `start..end` whose commit after `tau_start` conflicts with a read.
+    /// Finds a key in `start..end` that has a commit after `tau_start` which conflicts with reading
+    /// the range. Returns the key and that commit.
     pub fn check_range(
         &mut self,
         start: &[u8],
@@ -479,8 +482,8 @@ mod tests {
         TransactionId(uuid::Uuid::from_u128(number))
     }
 
-    /// Compares with a list of all commits: for snapshots at or above the returned floor, the
-    /// history neither misses nor invents a conflict.
+    /// Checks the conflict history against a plain list of all commits. For every snapshot at or
+    /// above the floor that evictions have set, both must report the same conflicts.
     #[test]
     fn conflict_history_matches_a_list_of_all_commits() {
         let mut random = StdRng::seed_from_u64(7);

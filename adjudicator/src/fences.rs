@@ -14,7 +14,8 @@ use smallvec::SmallVec;
 use crate::classes::{Relation, relation};
 use crate::schema_history;
 
-/// The state of a vote's fences, which depends on whether the deciding shard's decision is overdue.
+/// The state of the fences that a yes vote has put on a transaction's keys. It depends on whether
+/// the deciding shard's decision is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The shard is waiting for the decision. Conflicting transactions wait or abort.
@@ -90,7 +91,8 @@ impl Fences {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The transaction with the earliest deadline, if that deadline is before `earliest`.
+    /// The fenced transaction whose decision is most overdue: the one with the earliest deadline,
+    /// if that deadline is before `earliest`, the clock's lower bound.
     pub fn overdue(&self, earliest: Timestamp) -> Option<TransactionId> {
         self.deadlines.first().filter(|(deadline, _)| *deadline < earliest).map(|(_, id)| *id)
     }
@@ -181,7 +183,8 @@ fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key:
     }
 }
 
-/// Whether [`Fences::place`] fences anything. Only a test mutation uses `VoteOnly`.
+/// Whether [`Fences::place`] fences the transaction's keys or only records the vote. `VoteOnly` is
+/// used only by tests that inject a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceMode {
     Keys,

@@ -57,19 +57,22 @@ pub(crate) enum Stage {
     SteppedDown,
 }
 
-/// An adjudicator's state in planned transfers, as old leader or as successor.
+/// An adjudicator's state for planned leader transfers, both as the old leader and as the
+/// successor.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Transfer {
     pub(crate) stage: Stage,
-    /// The last term in which this adjudicator output a handover.
+    /// The last Raft term in which this adjudicator handed its state over to a successor.
     pub(crate) given_in: Option<u64>,
-    /// Whether the latest leadership began with a handover.
+    /// Whether this adjudicator, when it last became the leader, adopted the previous leader's
+    /// conflict history (a `Handover`).
     pub(crate) has_adopted: bool,
-    /// The handover from the leader that this adjudicator is about to succeed.
+    /// The state received from the current leader in a planned leader transfer, kept until this
+    /// adjudicator becomes the leader.
     pub(crate) offered: Option<Arc<Handover>>,
     /// Whether this adjudicator has answered a status query with *unknown* while it was not the
-    /// leader. The node that asked then searches storage for the commit, up to the next leader's
-    /// floor. So if this adjudicator becomes that leader, its floor must be at or above all earlier
-    /// commits.
+    /// leader. After such an answer, the asking node looks for the commit in storage, but only up
+    /// to the next leader's floor. So if this adjudicator becomes that leader, it must set its
+    /// floor at or above all earlier commits.
     pub(crate) has_answered_unknown: bool,
 }

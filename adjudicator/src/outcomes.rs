@@ -11,8 +11,8 @@ use protocol::transaction::Refusal;
 use protocol::{ShardId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
-/// The state of one transaction on this shard. Handovers contain it, so variants may only be
-/// appended.
+/// The state of one transaction on this shard. It is serialized and sent to the next leader in a
+/// planned leader transfer, so new variants must be added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
     /// The transaction is undecided: it is waiting, or this shard is collecting votes for it or has
@@ -38,8 +38,9 @@ pub enum Record {
     },
 }
 
-/// A finished transaction's outcome, as sent to the next leader in a handover. When an adjudicator
-/// evicts the outcome, it must raise its own floor to `floor`.
+/// A finished transaction's outcome, as sent to the next leader in a planned leader transfer. When
+/// an adjudicator evicts the outcome, it must raise its own floor to `floor`, so that the
+/// transaction cannot run again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Finished {
     pub id: TransactionId,
@@ -47,7 +48,8 @@ pub struct Finished {
     pub floor: Timestamp,
 }
 
-/// The encoded size of a [`Finished`], without a refusal's key or message.
+/// The approximate encoded size of one transaction outcome (a [`Finished`]) that is handed to the
+/// next leader. A refusal's key or message adds to it.
 const FINISHED_BYTES: usize = 40;
 
 /// The running transactions, and a bounded number of finished ones.
@@ -87,8 +89,9 @@ impl Outcomes {
         self.records.remove(id);
     }
 
-    /// Records the outcome. If an older outcome is evicted, returns the timestamp to which the
-    /// caller must raise its floor, so that the evicted transaction cannot run again.
+    /// Records a transaction's outcome, along with `floor`: the timestamp to which the shard's
+    /// floor must rise when this outcome is evicted, so that the transaction cannot run again. If
+    /// an older outcome is evicted to make room, returns that outcome's `floor`.
     pub fn finish(
         &mut self,
         id: TransactionId,
@@ -116,8 +119,9 @@ impl Outcomes {
         Some(floor)
     }
 
-    /// Returns the most recent outcomes that fit into `bytes`, oldest first. Also returns the floor
-    /// that the receiver needs in order to refuse the omitted transactions.
+    /// Returns the most recent outcomes that fit into `bytes`, oldest first, to hand them to the
+    /// next leader. Also returns the floor that this next leader needs, so that it refuses a
+    /// repetition of any omitted transaction as too old.
     pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         for &(id, floor) in self.finished.iter().rev() {

@@ -32,19 +32,20 @@ use crate::remote::ShardLeader;
 use crate::timestamp_lead::{Quantile, Readers};
 
 const WIRE_VERSION: u8 = 1;
-/// How often a node with readers renews its subscription.
+/// How often a node that is running transactions renews its subscription to the closed timestamps
+/// that other nodes push.
 const RENEWAL: Duration = Duration::from_secs(1);
-/// A node stops subscribing to closed timestamps after this many `RENEWAL` intervals without a new
-/// transaction.
+/// A node ends its subscription to pushed closed timestamps after this many `RENEWAL` intervals in
+/// which it has begun no transaction.
 const IDLE_RENEWALS: u32 = 4;
 /// How long a node's subscription to closed timestamps lasts unless it is renewed.
 const SUBSCRIPTION_MS: u64 = 3_000;
-/// The delay of pushed closed timestamps is estimated as a high quantile: the sample that is slower
-/// than this many of the last 16.
+/// Selects the quantile that estimates how late pushed closed timestamps arrive: of the last 16
+/// measured delays, the estimate is the one that has this many below it.
 const DELAY_QUANTILE: usize = 14;
-/// If the watermark is less than this far ahead of the clock, later timestamps are closed in
-/// advance, because the clock is about to pass the watermark. On a busy node, closing them takes
-/// about this long.
+/// When the clock comes within this distance of the watermark, the node has later timestamps closed
+/// in advance, so that new snapshots need not wait once the clock passes the watermark. On a busy
+/// node, closing a timestamp takes about this long.
 const EXPIRY_NANOS: u64 = 500_000;
 
 /// A one-way message between nodes. The variant order is part of the wire format.
@@ -69,8 +70,8 @@ fn decode(bytes: &Bytes) -> Option<PushMessage> {
     (*version == WIRE_VERSION).then(|| postcard::from_bytes(rest).ok()).flatten()
 }
 
-/// One node's side of pushing: it pushes for the shards that it leads, and subscribes to the
-/// others.
+/// Exchanges closed timestamps with other nodes. It pushes those of the shards that this node leads
+/// to subscribed nodes, and subscribes to those of the other shards.
 pub struct ClosedTimestampPusher {
     cluster: Cluster,
     transport: Arc<dyn Transport>,
@@ -81,9 +82,10 @@ pub struct ClosedTimestampPusher {
     /// Whether any subscribed node receives the pushed closed timestamps with a delay of at least
     /// `NEAR_NANOS`.
     has_distant_readers: watch::Sender<bool>,
-    /// The other nodes that are subscribed.
+    /// The other nodes that are subscribed to this node's closed timestamps.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
-    /// The delay with which each leader's pushes arrive at this node.
+    /// For each other node that leads a shard: the delay with which the closed timestamps that it
+    /// pushes arrive at this node.
     delay: Mutex<BTreeMap<u64, Quantile>>,
     /// Whether a transaction has begun on this node since it last renewed its subscriptions to
     /// closed timestamps.
@@ -92,17 +94,19 @@ pub struct ClosedTimestampPusher {
     /// Notified when the delay of a leader's pushed closed timestamps has been measured for the
     /// first time.
     measured: Notify,
-    /// The last watermark for which `renew_if_expiring` has requested that later timestamps be
-    /// closed.
+    /// The last watermark for which `renew_if_expiring` has requested new closed timestamps. It
+    /// prevents a second request for the same watermark.
     expiring: AtomicU64,
     renewal: Notify,
     started: Instant,
 }
 
 impl ClosedTimestampPusher {
-    /// Starts the background tasks on the current runtime. Closed timestamps go to `sink`.
-    /// `has_distant_readers` and `reading_nodes` publish this node's subscribers. Register the
-    /// result as [`ServiceId::ClosedTimestampPush`].
+    /// Starts the background tasks that send and receive closed timestamps, on the current runtime.
+    /// Received closed timestamps are passed to `sink`. The tasks publish through `reading_nodes`
+    /// which nodes subscribe to this node's closed timestamps, and through `has_distant_readers`
+    /// whether any of them is far away. The caller must register the result as
+    /// [`ServiceId::ClosedTimestampPush`].
     pub fn start(
         cluster: Cluster,
         transport: Arc<dyn Transport>,
@@ -134,8 +138,9 @@ impl ClosedTimestampPusher {
         pusher
     }
 
-    /// Notes that a transaction starts on this node, which keeps the subscriptions alive. Returns
-    /// the lowest snapshot that is known to be able to commit.
+    /// Notes that a transaction starts on this node, which keeps the node subscribed to pushed
+    /// closed timestamps. Returns the highest shard floor that this node knows of: a transaction
+    /// with an older snapshot may be refused as too old.
     pub fn reader_begins(&self) -> Timestamp {
         if !self.has_new_readers.load(Ordering::Relaxed)
             && !self.has_new_readers.swap(true, Ordering::AcqRel)
@@ -145,9 +150,9 @@ impl ClosedTimestampPusher {
         self.cluster.known_floor()
     }
 
-    /// Called with the watermark that a transaction has seen. If the clock is about to pass that
-    /// watermark and this node leads all journals, later timestamps are closed now, so that new
-    /// snapshots do not have to wait for that.
+    /// Closes later timestamps in advance if the clock is about to pass `watermark`, so that new
+    /// snapshots do not have to wait for them. `watermark` is the one that a transaction has just
+    /// seen. Has an effect only if this node leads all journals.
     pub fn renew_if_expiring(&self, watermark: Timestamp) {
         let now = self.clock.now().latest;
         if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
@@ -167,7 +172,7 @@ impl ClosedTimestampPusher {
         }
     }
 
-    // ----- the subscribing node's side -----
+    // The methods below run on a node that subscribes to the closed timestamps of other nodes.
 
     async fn subscribe_loop(self: Arc<Self>) {
         loop {
@@ -222,7 +227,7 @@ impl ClosedTimestampPusher {
         }
     }
 
-    // ----- the leader's side -----
+    // The methods below run on a node that leads shards and pushes their closed timestamps.
 
     /// Called after a commit that another node submitted, to push closed timestamps at once. That
     /// node needs closed timestamps from all other journals before it can read its own commit, so
@@ -255,8 +260,8 @@ impl ClosedTimestampPusher {
                     has_changed
                 });
                 let closed_at = self.clock.now().earliest;
-                // Call this even if no node subscribes any more, so that the shards reset their
-                // timestamp lead to zero.
+                // Call `close_for_push` even if no node subscribes any more. The call then makes
+                // the shards stop choosing commit timestamps ahead of the clock.
                 let closed = self.cluster.close_for_push(&readers).await;
                 if readers.is_empty() {
                     break;

@@ -25,7 +25,8 @@ pub enum ShardLeader {
 /// An RPC to a shard on another node. The variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardRequest {
-    /// A commit, or the deciding shard's prepare. The response is the transaction's outcome.
+    /// Asks the shard to decide a transaction: a single-shard commit, or the prepare message for
+    /// the deciding shard of a multi-shard commit. The response is the transaction's outcome.
     Decide(ShardMessage),
     Status(StatusQuery),
     CloseTimestamp {
@@ -34,8 +35,8 @@ pub enum ShardRequest {
     State,
 }
 
-/// The variant that matches the [`ShardRequest`], or `NotLeader`. The variant order is part of the
-/// wire format.
+/// The response to a [`ShardRequest`]: the variant that corresponds to the request, or `NotLeader`.
+/// The variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardResponse {
     Outcome(Outcome),

@@ -49,8 +49,8 @@ impl RoutedCommit {
         }
     }
 
-    /// The input for [`Cluster::resolve_in_doubt`](crate::Cluster::resolve_in_doubt); `None` for an
-    /// empty transaction.
+    /// The data that [`Cluster::resolve_in_doubt`](crate::Cluster::resolve_in_doubt) needs to look
+    /// up this commit's outcome if it ends as unknown. `None` for an empty transaction.
     pub fn in_doubt(&self) -> Option<InDoubtCommit> {
         let deciding_shard = self.coordinator.deciding_shard()?;
         Some(InDoubtCommit { id: self.id, tau_start: self.tau_start, deciding_shard })
@@ -84,8 +84,9 @@ impl RoutedCommit {
         }
     }
 
-    /// Copies the prepares of the other participants, for resending if the deciding shard's leader
-    /// changes. Empty on a single node.
+    /// Copies from `actions` the prepare messages for all participants except the deciding shard,
+    /// so that they can be resent if the deciding shard's leader changes. Returns nothing on a
+    /// single node.
     fn prepares_in(&self, actions: &[Action]) -> Vec<(ShardId, ShardMessage)> {
         let can_move = self.router.remote.as_ref().is_some_and(|remote| remote.has_peers());
         let prepares = actions.iter().filter_map(|action| match action {
@@ -129,8 +130,8 @@ impl RoutedCommit {
         }
     }
 
-    /// Queues the deciding shard's message at once, so that it arrives before the participants'
-    /// votes.
+    /// Sends the message for a deciding shard that runs on this node. The message is queued at
+    /// once, so that it arrives before the participants' votes.
     async fn send_local(&mut self, to: ShardId, message: ShardMessage) {
         let stopped = || "the adjudicator has stopped".to_owned();
         let Some(shard) = self.router.shards.get(to.0 as usize) else { return };

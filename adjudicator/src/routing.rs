@@ -19,13 +19,14 @@ use tokio::sync::{mpsc, oneshot};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::task::{Peers, Published, Request};
 
-/// How long a request waits for its shard to have a leader. The start of a transaction waits
-/// equally long.
+/// How long a request waits for its shard to have a leader. A new transaction waits for its
+/// snapshot just as long.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between leader lookups while a request waits for its shard to have a leader.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-/// How many times the sender of a prepare looks up a participating shard's leader while it waits
-/// for the shard to have one. The election in a planned leader transfer ends sooner.
+/// How many times a multi-shard commit polls for the leader of a participating shard that currently
+/// has none, before it gives up sending its prepare request. The limit is enough to outlast the
+/// election in a planned leader transfer.
 const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
@@ -212,8 +213,9 @@ impl Router {
         None
     }
 
-    /// Sends a prepare once the participant has a leader again. Otherwise the transaction would
-    /// hold its fences on other shards until its votes expire.
+    /// Waits until the participating shard `to` has a leader again, then sends it the prepare
+    /// `message`. If the message were dropped instead, the transaction would keep its keys fenced
+    /// on the other shards until their votes expire.
     pub async fn send_prepare_after_election(
         self: Arc<Self>,
         to: ShardId,

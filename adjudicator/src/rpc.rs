@@ -23,7 +23,8 @@ use crate::push::ClosedTimestampPusher;
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse};
 
 const WIRE_VERSION: u8 = 1;
-/// Messages up to this size use the transport's control class. Larger ones use its journal class.
+/// Messages up to this size are sent in the transport's traffic class for control messages. Larger
+/// ones are sent in the class for journal traffic.
 const SMALL_BYTES: usize = 64 << 10;
 /// The timeout of a commit RPC. It is longer than the coordinator's first timeouts, so the
 /// coordinator retries with the next leader while this RPC is still pending.
@@ -120,7 +121,7 @@ impl RemoteShards for RpcRemoteShards {
         let Ok(body) = encode(shard, &message) else { return };
         let route = Route { node, class: class(&body), service: ServiceId::Shard };
         if let Err(error) = self.transport.notify(route, body) {
-            // The protocol tolerates lost messages.
+            // Only log the failure, because the commit protocol tolerates lost messages.
             tracing::debug!(node, %error, "could not send a shard message");
         }
     }

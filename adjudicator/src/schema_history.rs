@@ -15,7 +15,8 @@ struct Changes {
     rows: Timestamp,
 }
 
-/// One table's last changes, in the form that is sent to the next leader in a handover.
+/// One table's last changes, in the form that is sent to the next leader in a planned leader
+/// transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableHistory(TableId, Changes);
 
@@ -35,7 +36,8 @@ pub fn relation(mine: SchemaUse, other: SchemaUse) -> Relation {
     }
 }
 
-/// The last changes of a bounded number of tables.
+/// The schema history: for each table, when its definition and its rows last changed. It holds a
+/// bounded number of tables.
 #[derive(Clone, Debug, Hash)]
 pub struct SchemaHistory {
     tables: BTreeMap<TableId, Changes>,
@@ -55,8 +57,8 @@ impl SchemaHistory {
         self.tables.iter().map(|(table, changes)| TableHistory(*table, *changes)).collect()
     }
 
-    /// Replaces the contents. Returns the time of the latest change among the tables that did not
-    /// fit, to which the caller must raise its floor.
+    /// Replaces the recorded table changes with `history`. If not all tables fit, returns the time
+    /// of the latest change that was dropped; the caller must raise its floor to that time.
     pub fn restore(&mut self, history: Vec<TableHistory>) -> Timestamp {
         self.clear();
         let mut floor = None;
@@ -67,7 +69,8 @@ impl SchemaHistory {
         floor.unwrap_or_default()
     }
 
-    /// Whether a commit after `tau_start` conflicts with `mine`.
+    /// Whether `mine`, a transaction's use of one table, conflicts with a change of that table that
+    /// committed after `tau_start`.
     pub fn conflicts(&self, mine: SchemaUse, tau_start: Timestamp) -> bool {
         let Some(changes) = self.tables.get(&mine.table()) else {
             return false;

@@ -43,7 +43,7 @@ const CLOCK_RECHECK: Duration = Duration::from_millis(250);
 /// `close_early` does not ask other shards to close a timestamp that is more than this far ahead of
 /// the clock, because their commits would then have to wait until it has passed.
 const CLOSE_EARLY_NANOS: u64 = 2_000_000;
-/// The delay of an outcome under fault injection.
+/// How long the reply with a commit's outcome is delayed when fault injection asks for a delay.
 const INJECTED_DELAY: Duration = Duration::from_millis(50);
 
 /// Carries messages between shards.
@@ -59,7 +59,8 @@ pub(crate) trait Peers: Send + Sync {
 
 /// A request in a shard's inbox.
 pub(crate) enum Request {
-    /// A commit, or the deciding shard's prepare, from a coordinator that awaits the outcome.
+    /// A request whose sender, a coordinator, waits for the transaction's outcome: a single-shard
+    /// commit, or the prepare message for the deciding shard of a multi-shard commit.
     Commit {
         message: ShardMessage,
         id: TransactionId,
@@ -76,8 +77,9 @@ pub(crate) enum Request {
         at_least: Timestamp,
         reply: oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>,
     },
-    /// Sets the timestamp lead, and asks for the highest timestamp that the shard can close without
-    /// waiting. See [`Input::PushClosedTimestamp`].
+    /// Asks for the highest timestamp that the shard can close without waiting, in order to push it
+    /// to other nodes. `lead_nanos` sets how far ahead of the clock the shard chooses commit
+    /// timestamps. See [`Input::PushClosedTimestamp`].
     PushClosedTimestamp {
         lead_nanos: u64,
         reply: oneshot::Sender<Option<PushedClosedTimestamp>>,
@@ -102,7 +104,8 @@ pub(crate) enum Request {
     },
 }
 
-/// State that the task publishes, for reading without a request.
+/// The state that a shard's task shares with other tasks, so that they can read it without sending
+/// it a request.
 #[derive(Default)]
 pub(crate) struct Published {
     /// The number of transactions that the shard has voted for and whose outcome it does not know
@@ -111,8 +114,8 @@ pub(crate) struct Published {
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so requests at
     /// or below it are answered from here.
     pub closed: Mutex<Option<ClosedTimestamp>>,
-    /// The journal's measured append latency, from which the timestamp lead is chosen. See
-    /// [`Quantile::append_latency`].
+    /// The journal's measured append latency, which determines how far ahead of the clock the shard
+    /// chooses commit timestamps. See [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
 }
 
@@ -230,7 +233,8 @@ impl ShardTask {
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
-    /// Handles the append results that are ready, so that one flush follows many of them.
+    /// Handles all journal appends that have already completed, so that one later flush of the
+    /// state machine serves many of them.
     fn drain_ready_appends(&mut self) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         for _ in 0..BATCH {
@@ -337,9 +341,10 @@ impl ShardTask {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.machine.step(self.clock.now(), input, &mut outputs);
-        // Publish the number of undecided votes before any vote is sent. The crossbar's deliveries
-        // skip a shard whose number is zero, so the shard could otherwise miss the voted
-        // transaction's commit.
+        // Publish the number of this shard's undecided votes before sending any vote. The
+        // crossbar's deliveries are forwarded only to shards that have published a count above
+        // zero, so with a stale count this shard could miss the commit of the transaction that it
+        // voted on.
         self.published.open_votes.store(self.machine.open_votes(), Ordering::SeqCst);
         for output in outputs.drain(..) {
             self.perform(output);
@@ -397,10 +402,11 @@ impl ShardTask {
         }
     }
 
-    /// If `entry` is a single commit and no other append is in flight, asks the other shards that
-    /// this node leads to close its timestamp during the append. A commit becomes visible only when
-    /// all journals have closed its timestamp, so this saves the crossbar a wait. Under load it is
-    /// unnecessary, because each request from the crossbar serves many commits.
+    /// An optimization for a lightly loaded node. If `entry` is a single commit and no other append
+    /// is in flight, asks the other shards that this node leads to close the commit's timestamp
+    /// now, while the append runs. A commit becomes visible only when all journals have closed its
+    /// timestamp, so this saves the crossbar a wait. Under load it is unnecessary, because each of
+    /// the crossbar's own requests to close a timestamp serves many commits.
     fn close_early(&self, entry: &JournalEntry) {
         if let JournalEntry::Transactions(all) = entry
             && let [only] = &all[..]

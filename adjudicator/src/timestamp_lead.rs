@@ -26,11 +26,11 @@ const SLOW_NANOS: u64 = 4 * MILLI;
 /// A subscribing node counts as nearby if pushed closed timestamps reach it in less than this. A
 /// nearby node requests closed timestamps on demand, so it needs no frequent pushes.
 const NEAR_NANOS: u64 = 2 * MILLI;
-/// The upper limit for the network delay that a subscribing node reports. No working cluster has a
-/// larger delay.
+/// The delay of pushed closed timestamps that a subscribing node reports is capped at this value.
+/// No working cluster has a larger delay.
 const DELAY_MAX: u64 = 1_000 * MILLI;
-/// Closed timestamps are pushed this many times per network delay, at an interval between
-/// `INTERVAL_MIN` and `INTERVAL_MAX`.
+/// The interval between pushes of closed timestamps is the network delay to the farthest subscriber
+/// divided by this number, but at least `INTERVAL_MIN` and at most `INTERVAL_MAX`.
 const PUSHES_PER_DELAY: u64 = 4;
 const INTERVAL_MIN: u64 = 2 * MILLI;
 const INTERVAL_MAX: u64 = 10 * MILLI;
@@ -61,7 +61,8 @@ impl Quantile {
         self.samples.push_back(sample);
     }
 
-    /// The journal append latency to use as the timestamp lead. If all recent appends were slow,
+    /// The estimated latency of a journal append. The adjudicator uses it as the timestamp lead:
+    /// how far ahead of the clock it chooses commit timestamps. If all recent appends were slow,
     /// this is the quantile estimate. Otherwise it is three quarters of the fastest sample, for two
     /// reasons: a fast commit should never wait for a timer, whose granularity would dominate its
     /// latency, and appends delayed by CPU contention must not be mistaken for a distant quorum.
@@ -100,8 +101,9 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Adds or renews a subscription. Returns `true` if the subscriber is new or reports its first
-    /// delay.
+    /// Adds or renews the subscription of `node` to pushed closed timestamps. `delay` is how late
+    /// the pushes reach that node, if it has measured that. Returns `true` if the subscriber is new
+    /// or reports a delay for the first time.
     pub fn subscribe(&mut self, node: u64, until_ms: u64, delay: Option<u64>) -> bool {
         let delay = delay.map(|nanos| nanos.min(DELAY_MAX));
         let before = self.by_node.insert(node, Subscriber { until_ms, delay });
@@ -134,7 +136,7 @@ impl Readers {
         known.max().filter(|delay| *delay >= NEAR_NANOS)
     }
 
-    /// The time until the next push, in nanoseconds.
+    /// The time until closed timestamps are next pushed to the subscribed nodes, in nanoseconds.
     pub fn interval(&self) -> u64 {
         let is_new = self.by_node.values().any(|subscriber| subscriber.delay.is_none());
         match self.longest_delay() {
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamp_lead_equals_append_latency_and_push_interval_follows_the_longest_delay() {
+    fn commit_timestamps_run_ahead_by_append_latency_and_push_interval_follows_subscriber_delay() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, Some(12 * MILLI));
         assert_eq!(readers.interval(), 3 * MILLI);
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn nearby_subscribers_enable_the_timestamp_lead_and_subscriptions_expire() {
+    fn commit_timestamps_run_ahead_of_the_clock_until_closed_timestamp_subscriptions_expire() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, None);
         assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn local_transactions_enable_the_timestamp_lead_for_a_limited_time() {
+    fn local_transactions_make_commit_timestamps_run_ahead_of_the_clock_for_a_limited_time() {
         let mut readers = Readers::default();
         assert_eq!((readers.is_empty(), readers.lead(Some(30 * MILLI))), (true, 0));
         assert!(readers.note_local_readers(1_000));

@@ -55,7 +55,8 @@ impl Adjudicator {
         outputs.push(Output::Append { number, entry: Arc::new(entry) });
     }
 
-    /// The lowest issued timestamp that is not known to be durable.
+    /// The lowest commit timestamp that this shard has assigned to a transaction that is not yet
+    /// known to be durable.
     pub(super) fn first_not_durable(&self) -> Option<Timestamp> {
         let in_flight = self.in_flight.iter().find_map(|(_, pending)| match pending {
             PendingAppend::Commits(all) => all.first().map(|one| one.tau_commit),
@@ -64,8 +65,8 @@ impl Adjudicator {
         in_flight.or_else(|| self.batch.first().map(|one| one.tau_commit))
     }
 
-    /// The highest issued timestamp up to `limit` that is not known to be durable; zero if there is
-    /// none.
+    /// The highest commit timestamp up to `limit` that this shard has assigned to a transaction
+    /// that is not yet known to be durable; zero if there is none.
     pub(super) fn last_not_durable(&self, limit: Timestamp) -> Timestamp {
         let last = |all: &[PendingCommit]| {
             let below = all.partition_point(|one| one.tau_commit <= limit);
@@ -192,8 +193,8 @@ impl Adjudicator {
         }
     }
 
-    /// Refuses, with `refusal`, each waiting request for which `which` accepts the event that the
-    /// request waits for.
+    /// Refuses some of the waiting requests with `refusal`. `which` selects them by the event that
+    /// they are waiting for.
     pub(super) fn fail_waiting(
         &mut self,
         which: impl Fn(WaitFor) -> bool,

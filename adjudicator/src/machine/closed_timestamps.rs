@@ -86,7 +86,8 @@ impl Adjudicator {
                 still_waiting.push((token, at_least));
                 continue;
             }
-            // Close more than was requested: no new commit would get a timestamp this low anyway.
+            // Close a later timestamp than was requested if that costs nothing. `closable` is the
+            // highest timestamp that lies below the timestamps that new commits would get anyway.
             let closable = now.earliest.plus_nanos(self.lead_nanos).previous();
             let mut up_to = at_least.max(closable.min(self.ceiling));
             if let Some(first) = first_not_durable {
@@ -106,10 +107,10 @@ impl Adjudicator {
         }
     }
 
-    /// Closes the highest timestamp that forces no new commit to wait, and does so without waiting
-    /// for the appends in flight. Instead, the output names the last in-flight commit at or below
-    /// the closed timestamp, and the receiving node relies on the closed timestamp only once that
-    /// commit has arrived.
+    /// Closes a timestamp that will be pushed to other nodes: the highest one that does not force
+    /// new commits to wait. It does not wait for the appends in flight. Instead, the output names
+    /// the last in-flight commit at or below the closed timestamp, and the receiving node uses the
+    /// closed timestamp only once that commit has arrived.
     pub(super) fn close_for_push(
         &mut self,
         now: ClockReading,
@@ -128,8 +129,8 @@ impl Adjudicator {
             true => Timestamp::ZERO,
             false => self.last_not_durable(up_to),
         };
-        // Keep future commits above the closed timestamp, even if the timestamp lead shrinks or the
-        // clock reading moves back.
+        // Mark the closed timestamp as used, so that future commits stay above it even if the shard
+        // later chooses timestamps less far ahead of the clock, or the clock reading moves back.
         if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
             self.highest_used = self.highest_used.max(up_to);
         }

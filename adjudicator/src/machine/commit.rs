@@ -85,7 +85,8 @@ impl Adjudicator {
         Ok(())
     }
 
-    /// Validates an admitted commit, and then decides it, refuses it or makes it wait.
+    /// Checks a single-shard commit that has passed admission control for conflicts, and then
+    /// commits it, refuses it or makes it wait.
     pub(super) fn try_commit(
         &mut self,
         now: ClockReading,
@@ -229,9 +230,10 @@ impl Adjudicator {
         }
     }
 
-    /// Tells a coordinator whose reply was lost what became of its transaction. The answer *not
-    /// committed* must be final. So unless a recorded outcome proves it, it is given only if no
-    /// earlier or later leader can commit the transaction (`has_abort_authority`).
+    /// Answers a coordinator that asks for a transaction's outcome because the reply was lost. The
+    /// answer *not committed* must be final. So the shard gives that answer only if it has recorded
+    /// the refusal, or if no earlier or later leader can commit the transaction
+    /// (`has_abort_authority`).
     pub(super) fn on_status_query(
         &mut self,
         now: ClockReading,
@@ -239,9 +241,10 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let id = query.id;
-        // A recorded refusal of *unavailable*, *too old* or *disk full* proves an abort only if no
-        // other leader can commit the transaction. If the refusal is from an earlier term, another
-        // leader may since have committed a resent copy of the request.
+        // A recorded refusal of *unavailable*, *too old* or *disk full* proves that the transaction
+        // aborted only if no other leader can commit it, which `has_abort_authority` checks.
+        // Otherwise the refusal may be from an earlier term, and another leader may since have
+        // committed a resent copy of the request.
         let has_abort_authority = query.tau_start.is_some_and(|tau| self.has_abort_authority(tau));
         let status = match self.outcomes.get(&id) {
             Some(Record::Committed { tau_commit }) => {
@@ -262,8 +265,9 @@ impl Adjudicator {
                 _ => ShardStatus::InProgress,
             },
             Some(Record::Appending { .. }) => ShardStatus::InProgress,
-            // The append was lost. If it had survived, its `tau_commit` would be at or below the
-            // floor, but here `floor <= tau_start < tau_commit`.
+            // The transaction's append never became durable. If it had, its `tau_commit` would be
+            // at or below this leader's floor. But `has_abort_authority` implies `floor <=
+            // tau_start`, and `tau_start < tau_commit`.
             Some(Record::Unknown { .. }) if has_abort_authority => ShardStatus::NotCommitted,
             Some(Record::Unknown { .. }) => ShardStatus::Unknown,
             Some(Record::OtherShardDecides { deciding_shard }) => {

@@ -24,17 +24,18 @@ pub enum Input {
     LeadershipGained(Leadership),
     /// This node is no longer the journal's leader.
     LeadershipLost,
-    /// Starts a planned transfer: finish the work in progress, then step down with an
-    /// [`Output::Handover`].
+    /// Starts a planned leader transfer: the adjudicator finishes the work in progress, then steps
+    /// down and outputs its state for the next leader as an [`Output::Handover`].
     Drain,
-    /// The planned transfer has succeeded or failed.
+    /// The planned leader transfer has ended, successfully or not.
     TransferEnded,
     /// The current leader is about to transfer its leadership to this node.
     HandoverReceived(Arc<Handover>),
     /// Asks the shard to close `at_least`. [`Output::Closed`] answers with the same token.
     CloseTimestamp { token: u64, at_least: Timestamp },
-    /// Sets the timestamp lead, and asks for the highest timestamp that can be closed without
-    /// waiting. [`Output::Pushed`] answers with the same token.
+    /// Asks for the highest timestamp that can be closed without waiting, in order to push it to
+    /// other nodes. `lead_nanos` sets how far ahead of the clock the shard chooses commit
+    /// timestamps. [`Output::Pushed`] answers with the same token.
     PushClosedTimestamp { token: u64, lead_nanos: u64 },
     /// The crossbar has delivered all journals for the timestamps above `after` and up to `up_to`.
     /// `committed` lists the transactions in that interval.

@@ -27,7 +27,8 @@ use crate::config::{IN_FLIGHT_MAX, Mutation};
 use crate::handover::Stage;
 use crate::outcomes::Record;
 
-/// The maximum number of appends from a lost leadership whose results are still awaited.
+/// After losing the leadership, an adjudicator keeps waiting for the results of at most this many
+/// of its unfinished appends.
 const MAX_ORPHANED_APPENDS: usize = IN_FLIGHT_MAX;
 
 impl Adjudicator {
@@ -36,10 +37,11 @@ impl Adjudicator {
             return;
         }
         let same_term = leadership.term == self.last_term;
-        // When leadership resumes in the same term, an append without a result may still become
-        // durable. So the floor must cover every timestamp that this node has issued, closed or
-        // voted for, and the ceiling is reset: nothing is closed until a new ceiling is durable
-        // behind that append.
+        // Set the floor for the new leadership. If this node resumes leading in the same term, one
+        // of its earlier appends that never returned a result may still become durable. So the
+        // floor must then cover every timestamp that this node has issued, closed or voted for. The
+        // ceiling is also reset, so that no timestamp is closed until a new ceiling, which follows
+        // that append in the journal, is durable.
         let known = leadership.ceiling.max(leadership.last_commit);
         if !self.adopt(leadership) {
             self.floor = self.floor.max(known);

@@ -44,16 +44,16 @@ use crate::schema_history::SchemaHistory;
 struct PendingCommit {
     id: TransactionId,
     tau_commit: Timestamp,
-    /// If the journal rejects the append, the transaction's refusal is recorded with this
-    /// timestamp. When that record is evicted, the shard's floor must rise to this timestamp, so
-    /// that a repeated request is still refused.
+    /// If the journal rejects the append, the transaction is refused, and this timestamp is stored
+    /// with the recorded refusal. When the shard later evicts that record, it must raise its floor
+    /// to this timestamp, so that a repeated request is still refused.
     floor_if_refused: Timestamp,
 }
 
 /// The contents of an append in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum PendingAppend {
-    /// An entry of transactions.
+    /// A journal entry that holds these transactions.
     Commits(Vec<PendingCommit>),
     Ceiling(Timestamp),
 }
@@ -113,7 +113,8 @@ pub struct Adjudicator {
     /// Votes that arrived before their prepare.
     early_votes: BTreeMap<TransactionId, Vec<Vote>>,
     waiting: VecDeque<(WaitFor, Waiter)>,
-    /// The decided transactions of the next entry.
+    /// The transactions that the shard has decided to commit and will append as the next journal
+    /// entry.
     batch: Vec<DecidedTransaction>,
     batch_pending: Vec<PendingCommit>,
     batch_bytes: usize,
@@ -129,8 +130,8 @@ pub struct Adjudicator {
     close_requests: Vec<(u64, Timestamp)>,
     /// The current timestamp lead: how far commit timestamps run ahead of the clock.
     lead_nanos: u64,
-    /// The shard has seen an unbroken sequence of crossbar deliveries for the timestamps above this
-    /// one and up to `delivered_up_to`.
+    /// This shard has seen every commit that the crossbar delivered with a timestamp above
+    /// `delivered_after` and up to `delivered_up_to`.
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,

@@ -110,8 +110,8 @@ impl Adjudicator {
         true
     }
 
-    /// Sends this shard's vote to the deciding shard. If this shard decides, a no vote ends the
-    /// transaction.
+    /// Sends this shard's vote to the deciding shard. If this shard is itself the deciding shard, a
+    /// "no" vote refuses the transaction at once.
     pub(super) fn answer_prepare(
         &mut self,
         prepare: &Prepare,
@@ -139,7 +139,8 @@ impl Adjudicator {
         }
     }
 
-    /// Validates an admitted prepare, and then votes on it or makes it wait.
+    /// Checks a prepare request that has passed admission control for conflicts, and then votes on
+    /// it or makes it wait.
     pub(super) fn try_prepare(
         &mut self,
         now: ClockReading,
@@ -172,9 +173,10 @@ impl Adjudicator {
             Validation::Pass => {
                 let minimum =
                     now.earliest.max(prepare.tau_start.next()).max(self.highest_used.next());
-                // Vote only if the ceiling, which bounds the vote, is high enough for the deciding
-                // shard's commit timestamp. That shard's timestamp lead is assumed to equal this
-                // shard's.
+                // A vote cannot permit timestamps above the ceiling. So vote only if the ceiling
+                // leaves room for the commit timestamp that the deciding shard will choose, and
+                // otherwise raise it first. That shard is assumed to choose timestamps as far ahead
+                // of the clock (`lead_nanos`) as this one does.
                 let needed = now.latest.plus_nanos(self.lead_nanos).max(minimum);
                 if self.ceiling < needed.plus_nanos(self.config.minimum_room_nanos) {
                     self.waiting.push_back((WaitFor::Ceiling, Waiter::Prepare(prepare)));
@@ -223,7 +225,7 @@ impl Adjudicator {
         }
     }
 
-    // ----- the deciding shard -----
+    // The methods below handle a multi-shard transaction on its deciding shard.
 
     pub(super) fn on_vote(&mut self, now: ClockReading, vote: Vote, outputs: &mut Vec<Output>) {
         if !self.leading {
@@ -245,8 +247,9 @@ impl Adjudicator {
                 self.decide_if_complete(now, vote.id, outputs);
             }
             VoteAnswer::No(refusal) => {
-                // This shard records the abort, so resending the request cannot succeed. Replace
-                // *not leader*, which the coordinator would retry, with another refusal.
+                // Do not report a participant's *not leader* refusal as such, because the
+                // coordinator would resend the request. This shard records the abort, so a resent
+                // request cannot succeed.
                 let refusal = if refusal == Refusal::NOT_LEADER {
                     Refusal::Unavailable { reason: Unavailability::LeadershipLost }
                 } else {
@@ -257,8 +260,9 @@ impl Adjudicator {
         }
     }
 
-    /// Handles a vote for a transaction that is not collecting votes: either the vote has arrived
-    /// before the prepare, or the voter has missed the decision.
+    /// Handles a vote that reaches the deciding shard while it is not collecting votes for that
+    /// transaction. Either the vote has overtaken this shard's own prepare request, or the voter
+    /// has missed the decision.
     fn vote_without_prepare(&mut self, vote: Vote, outputs: &mut Vec<Output>) {
         let verdict = match self.outcomes.get(&vote.id) {
             Some(Record::Appending { tau_commit } | Record::Committed { tau_commit }) => {
@@ -353,7 +357,8 @@ impl Adjudicator {
         }
     }
 
-    // ----- a participating shard that votes but does not decide -----
+    // The methods below handle a multi-shard transaction on a shard that votes on it but does not
+    // decide it.
 
     pub(super) fn on_decision(
         &mut self,

@@ -17,15 +17,16 @@ impl Adjudicator {
         self.transfer.stage == Stage::Draining
     }
 
-    /// Whether the latest leadership began with the predecessor's handover.
+    /// Whether this adjudicator, when it last became the leader, adopted the previous leader's
+    /// conflict history in a planned leader transfer.
     pub fn has_adopted(&self) -> bool {
         self.transfer.has_adopted
     }
 
-    /// Whether this adjudicator is the leader and no later leader can start with a lower floor
-    /// (oldest accepted snapshot). After a failed leader transfer this is false until the next
-    /// append, because until then another node could still adopt the handover, which holds an older
-    /// floor.
+    /// Whether this adjudicator is the leader, and every later leader is certain to have at least
+    /// its floor. This is false between a failed leader transfer and the next append: until that
+    /// append, another node could still take over with the state that was handed to it, which has
+    /// an older floor.
     pub fn is_established(&self) -> bool {
         self.leading && !self.is_revoking()
     }
@@ -102,9 +103,9 @@ impl Adjudicator {
         self.floor =
             self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
         self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
-        // Replace this node's own outcomes from earlier terms with those of the handover. The old
-        // ones are safe to use only with the high floor that follows an unplanned failover, and the
-        // floor adopted here is lower.
+        // Replace the outcomes that this node recorded in earlier terms with those that the
+        // previous leader handed over. The old records are safe to use only with the high floor
+        // that follows an unplanned failover, and the floor adopted here is lower.
         self.outcomes = Outcomes::new(self.config.max_outcomes);
         for Finished { id, record, floor } in outcomes {
             self.record_outcome(id, record, floor);
@@ -114,9 +115,10 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed leader transfer, appends a ceiling at once. Any append makes the handover
-    /// that was already sent unusable for a successor, and status queries wait for that. Otherwise
-    /// they would have to wait until some other request causes an append.
+    /// After a failed leader transfer, invalidates the state that this adjudicator has already sent
+    /// to its intended successor, by appending a ceiling at once. A successor discards that state
+    /// if the journal has grown since. Status queries wait until that is ensured, and would
+    /// otherwise have to wait for some other request to cause an append.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

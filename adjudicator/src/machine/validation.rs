@@ -115,9 +115,9 @@ impl Adjudicator {
         let older = (footprint.tau_start, footprint.id) < (holder.tau_start, holder.id);
         match (holder.phase, blocker.relation) {
             (_, Relation::Free) => Validation::Pass,
-            // No decision arrived for the fence, so its key counts as written at `tau_max`. This
-            // transaction only has to commit later than that, and every new commit timestamp is
-            // already above `tau_max`.
+            // The fenced transaction's decision never arrived, so its key is assumed to have been
+            // written at `tau_max`. The transaction being validated only has to commit later than
+            // that, which is guaranteed: every new commit timestamp is already above `tau_max`.
             (Phase::Assumed, Relation::Later) => Validation::Pass,
             (Phase::Held, _) if older => Validation::Wait(holder.id),
             // A single-shard transaction holds no fences while it waits, so it cannot deadlock.

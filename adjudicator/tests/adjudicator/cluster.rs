@@ -368,8 +368,9 @@ async fn concurrent_multi_shard_commits_never_overlap_on_a_key() {
     }
 }
 
-/// After an unknown append, storage decides the outcome, but only once the leader's floor rules out
-/// a later commit.
+/// When the result of a journal append is unknown, the transaction's outcome is looked up in
+/// storage. That happens only once the leader's floor is above the transaction's snapshot, so that
+/// it can no longer commit.
 ///
 /// Checks: A1
 #[tokio::test]
@@ -490,8 +491,9 @@ async fn commit_finds_the_remote_leader_and_is_decided_once() {
     assert!(closed.up_to >= tau_commit);
 }
 
-/// A leader without a quorum rejects appends for a moment. It records that refusal, so resending
-/// the same transaction id would only repeat it until the leader timeout.
+/// A leader without a quorum rejects appends for a moment, and records the resulting refusal as the
+/// transaction's outcome. The coordinator must not resend the transaction: it would only get the
+/// same refusal until it times out.
 ///
 /// Checks: A1
 #[tokio::test]
@@ -529,7 +531,7 @@ impl ClosedTimestampSink for Renewals {
 }
 
 #[tokio::test]
-async fn later_timestamps_are_closed_once_and_only_when_the_clock_nears_the_watermark() {
+async fn timestamps_are_closed_in_advance_once_when_the_clock_nears_the_watermark() {
     let now = Timestamp(1_000_000_000_000);
     let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
     let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);

@@ -1,4 +1,4 @@
-//! The limit on appends in flight, with a nearby and a distant quorum.
+//! Tests of the limit on journal appends in flight, with both low and high latency to the quorum.
 
 use std::sync::Arc;
 

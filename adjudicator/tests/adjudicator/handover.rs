@@ -1,4 +1,5 @@
-//! Planned transfers: the state that a successor adopts, and when it must discard the handover.
+//! Tests of planned leader transfers: the state that the new leader takes over from the old one
+//! (the handover), and the cases in which it must discard that state.
 
 use std::sync::Arc;
 
@@ -62,7 +63,8 @@ impl Leader {
         }
     }
 
-    /// Drains the leader, and passes its handover through the wire format.
+    /// Starts a planned leader transfer, and returns the state for the next leader after encoding
+    /// and decoding it as the network would.
     fn hand_over(&mut self) -> Arc<Handover> {
         let [Output::Handover(handover)] = &self.step(Input::Drain)[..] else { panic!("not idle") };
         let bytes = postcard::to_stdvec(&**handover).expect("encodes");
@@ -95,7 +97,7 @@ fn write(number: u32, key: u32, tau_start: u64) -> CommitRequest {
 }
 
 #[test]
-fn handover_preserves_conflicts_and_outcomes_across_successors() {
+fn planned_leader_transfers_preserve_conflict_history_and_transaction_outcomes() {
     let (config, table) = (Config::default(), TableId(7));
     let mut leader = Leader::first(&config);
     let altering =
@@ -137,7 +139,7 @@ fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
 }
 
 #[test]
-fn failed_leader_transfer_invalidates_the_handover_before_the_old_leader_resumes() {
+fn successor_discards_transferred_conflict_history_after_the_old_leader_resumes() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     next.step(Input::HandoverReceived(leader.hand_over()));

@@ -35,7 +35,7 @@ pub(crate) const STATEMENTS: &[&str] = &[
 pub(crate) const BEGIN: &str = "begin transaction isolation level repeatable read";
 const PAGE_ROWS: usize = 2_000;
 const MAXIMUM_AMOUNT: i64 = 10;
-/// The bit position of the run number in a ledger id.
+/// A ledger entry's id holds the number of the benchmark run in its high bits, from this bit on.
 const RUN_SHIFT: u32 = 40;
 const CLIENT_SHIFT: u32 = 28;
 const VIOLATIONS_SHOWN: usize = 20;
@@ -95,7 +95,7 @@ pub(crate) async fn transfer(
     };
     // If an account is missing, nothing is transferred, and the check of the total reports it.
     if let (Some(from), Some(to)) = (balance_of(source), balance_of(destination)) {
-        // A balance never goes below zero.
+        // Transfer at most the source's balance, so that it never goes below zero.
         let moved = amount.min(from);
         let writes = [(source, from - moved), (destination, to + moved)];
         for (account, balance) in writes {
@@ -236,7 +236,8 @@ mod tests {
         let start = [(0, 10), (1, 10), (2, 10)];
         let end = [(0, 5), (1, 12), (2, 13)];
         assert!(check_ledger(&start, &end, &entries, &ids(&[1, 2]), &ids(&[])).is_empty());
-        // A transfer with an unknown outcome may be present (2) or absent (3).
+        // The transfers with ids 2 and 3 have unknown outcomes, so the check accepts that 2 is in
+        // the ledger and 3 is not.
         assert!(check_ledger(&start, &end, &entries, &ids(&[1]), &ids(&[2, 3])).is_empty());
     }
 

@@ -22,7 +22,8 @@ use crate::report::{Report, curves, summarize_all};
 use crate::tpcc::conditions;
 use crate::workload::{Plan, Workload, attempt};
 
-/// An attempt that takes longer is abandoned, and its connection is closed.
+/// The time limit for one attempt to run a transaction. After it, the attempt is abandoned and its
+/// connection is closed.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -366,8 +367,8 @@ async fn run_client(run: Arc<Run>, index: usize, worker: Worker, queues: Queues)
     let mut random = StdRng::seed_from_u64(run.seed.wrapping_add(index as u64));
     let mut sequence = 0u64;
     loop {
-        // In an open loop, transactions that fall due during an outage start late and are not
-        // skipped.
+        // Reconnect if necessary. With `--rate`, the transactions that were scheduled during the
+        // outage are not skipped, but start late.
         if worker.as_ref().is_none_or(|worker| worker.session.client.is_closed()) {
             worker = reconnect(&run, index, &mut outcome.record).await;
         }
@@ -523,7 +524,8 @@ async fn transact(
         let outcome = match timeout(ATTEMPT_TIMEOUT, attempt(client, &worker.prepared, plan)).await
         {
             Ok(outcome) => outcome,
-            // The transaction's state is unknown, so the session is discarded.
+            // The attempt timed out, so the transaction's state is unknown. The caller discards the
+            // session.
             Err(_) => return TransactionResult::Unknown,
         };
         let Err(failure) = outcome else {
@@ -540,7 +542,8 @@ async fn transact(
             if client.is_closed() {
                 return TransactionResult::Failed("connection".to_owned());
             }
-            // A client-side error, such as a query that returned no row where one was required.
+            // The error comes from the client, for example because a query returned no row where
+            // one was required. Roll back and count the transaction as failed.
             let _ = client.batch_execute("rollback").await;
             return TransactionResult::Failed(failure.error.to_string());
         };

@@ -20,8 +20,9 @@ const MINIMUM_WIDTH: f64 = 640.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// The percentages that get a horizontal grid line.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
-/// The label, colour and dash pattern of each curve. Home-region curves are solid and
-/// foreign-region curves are dashed, so that they also differ without colours.
+/// The label, colour and dash pattern of each curve. Curves for transactions on the client's own
+/// region ("home") are solid, and those on other regions ("foreign") are dashed, so that they also
+/// differ without colours.
 const STYLES: [(&str, &str, &str); 4] = [
     ("read home", "#1f77b4", ""),
     ("read foreign", "#1f77b4", "5 4"),
@@ -36,7 +37,8 @@ struct Scale {
 }
 
 impl Scale {
-    /// The narrowest powers of ten that enclose all latencies.
+    /// Creates the narrowest scale whose bounds are powers of ten and that contains all latencies
+    /// in `report`.
     fn around(report: &RegionsReport) -> Scale {
         let curves = report.regions.iter().flat_map(|one| one.report.curves.values());
         let times: Vec<f64> = curves.flatten().map(|(milliseconds, _)| *milliseconds).collect();

@@ -36,7 +36,7 @@ pub(crate) struct Record {
     pub(crate) committed: u64,
     /// The number of attempts that ended in a serialization failure (40001) or a deadlock (40P01).
     pub(crate) conflicts: u64,
-    /// Attempts after the first.
+    /// The number of times that transactions were run again after a conflict.
     pub(crate) retries: u64,
     pub(crate) gave_up: u64,
     pub(crate) unknown: u64,

@@ -198,8 +198,9 @@ async fn nodes(client: &Client) -> Result<Vec<(String, String)>, BenchError> {
     }
 }
 
-/// The DDL of the table. If every region can be a home region, each gets a partition that is homed
-/// there.
+/// The DDL for the workload's table. If the cluster has a shard for each of the benchmark's regions
+/// (a home region), the table gets one partition per region, which is placed on that region's
+/// shard.
 pub(crate) async fn definitions(options: &BenchOptions) -> Result<Vec<String>, BenchError> {
     let whole = DEFINITIONS.iter().map(|text| (*text).to_owned());
     let targets = targets(options).await?;
@@ -295,7 +296,8 @@ async fn totals(client: &Client) -> Result<Vec<Total>, BenchError> {
     totals.collect::<Result<_, tokio_postgres::Error>>().map_err(doing)
 }
 
-/// Each region's amounts must sum to zero, and every acknowledged write must have changed two rows.
+/// Returns the violations of the workload's two invariants: each region's amounts sum to zero, and
+/// every acknowledged write has changed two rows.
 fn check(before: &[Total], after: &[Total], counts: RunCounts) -> Vec<String> {
     let mut violations = Vec::new();
     for Total { region, amount, .. } in after.iter().filter(|one| one.amount != 0) {

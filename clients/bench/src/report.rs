@@ -48,18 +48,19 @@ pub struct Report {
     /// Transactions that lost their connection during COMMIT.
     pub unknown_outcomes: u64,
     pub reconnects: u64,
-    /// Transactions that were due but not begun when an open loop ended.
+    /// With `--rate`: the number of transactions that were scheduled but had not started when the
+    /// benchmark ended.
     pub not_begun: u64,
     pub errors_by_sqlstate: BTreeMap<String, u64>,
     pub latencies: BTreeMap<&'static str, Latency>,
     /// The cumulative latency distribution for plots, as (milliseconds, percentile).
     #[serde(skip)]
     pub curves: BTreeMap<&'static str, Vec<(f64, f64)>>,
-    /// The number of invariant checks, including those after the run.
+    /// How many times the workload's invariants were checked, during and after the benchmark.
     pub invariant_checks: u64,
     /// Whether `--verify` was given.
     pub verified: bool,
-    /// Empty if all checks passed.
+    /// Descriptions of the failed consistency checks. Empty if all checks passed.
     pub violations: Vec<String>,
 }
 
@@ -111,7 +112,7 @@ impl CheckReport {
     }
 }
 
-/// The report of any action.
+/// The report of one `quorate bench` command, with a variant for each kind of report.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub enum ActionReport {

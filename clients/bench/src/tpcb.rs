@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn loaded_rows_match_pgbench() {
+    fn tpcb_initial_rows_match_pgbench() {
         let tpcb = Tpcb { scale: 2 };
         assert!(tpcb.insert(99_999, 100_001).ends_with("(100000,1,0,''),(100001,2,0,'')"));
         assert_eq!(tpcb.account_count(), 200_000);

@@ -31,7 +31,8 @@ use crate::tpcc::transactions::{
 };
 
 pub(crate) const DISTRICTS: i32 = 10;
-/// The standard's scale: items, and customers of each district.
+/// The sizes that the TPC-C standard prescribes: the number of items, and the number of customers
+/// in each district.
 pub(crate) const FULL_ITEMS: u32 = 100_000;
 pub(crate) const FULL_CUSTOMERS: u32 = 3_000;
 

@@ -75,7 +75,8 @@ impl Plan {
         }
     }
 
-    /// The keying time before the transaction and the think time after it.
+    /// The delays of TPC-C's simulated terminal user: the time to type the input before the
+    /// transaction, and the time to think after it. Both are zero for other workloads.
     pub(crate) fn operator_times(&self, random: &mut StdRng) -> (Duration, Duration) {
         let Self::Tpcc(transaction) = self else { return (Duration::ZERO, Duration::ZERO) };
         let (keying, thinking) = transaction.operator_seconds(random);

@@ -1,5 +1,5 @@
-//! Rolls back a transaction that was left open on a connection from `writer` or `reader`, before
-//! the connection is reused.
+//! Rolls back a transaction that the application left open on a connection from `Pool::writer` or
+//! `Pool::reader`, before the connection is reused.
 //!
 //! tokio-postgres does not expose the transaction status. A rollback at every reuse would add a
 //! round trip to each transaction, so only connections from those two methods are reset.
@@ -10,8 +10,9 @@ use deadpool_postgres::StatementCache;
 
 use crate::pool::Connection;
 
-/// The connections that may be in a transaction. Each is identified by its statement cache, which
-/// has the connection's lifetime.
+/// The pooled connections that were handed to the application and may have an open transaction.
+/// Each is identified by a weak reference to its statement cache, which lives exactly as long as
+/// the connection.
 #[derive(Default)]
 pub(crate) struct BorrowedConnections(Mutex<Vec<Weak<StatementCache>>>);
 
@@ -39,8 +40,9 @@ impl BorrowedConnections {
             drop(Connection::take(connection));
             return None;
         }
-        // Remove the entry only after the rollback. If this future is dropped while it waits, the
-        // connection must still be reset before its next use.
+        // Remove the connection from the list of those that need a rollback only now, after the
+        // rollback. If this future is dropped while it waits, the connection must still be reset
+        // before its next use.
         self.caches().retain(|cache| !cache.ptr_eq(&own));
         Some(connection)
     }

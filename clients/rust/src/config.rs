@@ -68,7 +68,7 @@ impl Config {
         }
     }
 
-    /// Checks the options and returns the seeds.
+    /// Checks the options, and returns the addresses of the configured hosts.
     pub(crate) fn validate(&self) -> Result<Vec<Address>, Error> {
         let invalid = |message: &str| Err(Error::Config(message.to_owned()));
         let (hosts, ports) = (self.postgres.get_hosts(), self.postgres.get_ports());

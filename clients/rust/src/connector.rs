@@ -91,7 +91,7 @@ impl Connector {
     }
 }
 
-/// Signals that a node has left a probe unanswered for the silence timeout.
+/// Signals that a node has not answered a health probe within the pool's `silence_timeout`.
 #[derive(Clone)]
 pub(crate) struct Silence(pub(crate) watch::Receiver<bool>);
 

@@ -1,4 +1,5 @@
-//! The errors of a pool, and whether the transaction can have committed after each.
+//! The errors of a pool. A transaction that fails with one of them has not committed, unless the
+//! error is `OutcomeUnknown`.
 
 use std::error::Error as StdError;
 
@@ -6,7 +7,8 @@ use std::error::Error as StdError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The URL or an option is invalid, or the seeds belong to different global databases.
+    /// The URL or an option is invalid, or the configured hosts do not all belong to one primary
+    /// and its standbys.
     #[error("invalid configuration: {0}")]
     Config(String),
     /// No suitable node gave a connection in time. The text has the state of each node.
@@ -20,14 +22,15 @@ pub enum Error {
     RetriesExhausted {
         /// The number of times that the transaction was attempted.
         attempts: u32,
-        /// The last failure.
+        /// The error of the last attempt.
         source: tokio_postgres::Error,
     },
     /// The answer to COMMIT was lost, and no node could tell the outcome in time. Do not run the
     /// transaction again before [`Pool::committed`](crate::Pool::committed) has returned `false`.
     #[error("the outcome of transaction {transaction_id} is unknown: {reason}")]
     OutcomeUnknown {
-        /// The argument for `pg_xact_status`.
+        /// The transaction's id, which can be passed to `pg_xact_status` to learn the outcome
+        /// later.
         transaction_id: u64,
         /// Why the last status query gave no answer.
         reason: String,

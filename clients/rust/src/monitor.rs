@@ -1,9 +1,9 @@
-//! Probes every known address on a connection of its own.
+//! Probes every known address periodically, each on a dedicated connection.
 //!
-//! A slow statement does not delay that connection, so a missing answer means that the node or the
-//! network has stopped. Only then are the node's pooled connections closed. A node that refuses
-//! connections or answers with an error is merely not chosen: it may be draining, and its open
-//! transactions can finish.
+//! The application's slow statements do not delay that connection, so a missing answer means that
+//! the node or the network has stopped. Only then are the node's pooled connections closed. If a
+//! node refuses connections or answers with an error, the pool only stops choosing it: the node may
+//! be draining, and its open transactions can still finish.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,7 +36,7 @@ pub(crate) struct Node {
     probe_now: Arc<Notify>,
 }
 
-/// The state that the monitors and the pool share.
+/// The state that the pool shares with its monitors, the background tasks that probe the nodes.
 pub(crate) struct Cluster {
     pub(crate) config: Config,
     pub(crate) routing: watch::Sender<Routing>,

@@ -20,8 +20,8 @@ use crate::routing::{Access, Startup};
 /// dropped. A transaction that it leaves open is rolled back before the connection is used again.
 pub type Connection = deadpool_postgres::Client;
 
-/// Connections to all nodes of a global database. Clones share them, and the last one to be dropped
-/// closes them.
+/// A pool of connections to all nodes of a primary cluster and its standbys. Clones of the pool
+/// share the connections, which close when the last clone is dropped.
 #[derive(Clone)]
 pub struct Pool {
     cluster: Arc<Cluster>,

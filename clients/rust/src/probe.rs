@@ -16,7 +16,8 @@ pub(crate) enum Role {
     Primary,
     Switching,
     Standby,
-    /// The cluster is being seeded, is fenced, or reports a role that this client does not know.
+    /// The node's cluster can serve nothing for the pool: it is a standby that is still copying its
+    /// initial rows, its write fence is up, or it reports a role that this client does not know.
     Unusable,
 }
 

@@ -27,31 +27,31 @@ const MAXIMUM_EXPRESSION_DEPTH: usize = 100;
 /// sqlparser also represents `ARRAY(…)`, `ROW(…)` and `CURRENT_DATE` as calls.
 static PURE_FUNCTIONS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let groups = [
-        // Conditionals and constructors
+        // Conditional functions and value constructors.
         "array coalesce greatest grouping least nullif num_nonnulls num_nulls row",
-        // Aggregates and window functions
+        // Aggregate and window functions.
         "array_agg avg bit_and bit_or bool_and bool_or corr count covar_pop covar_samp cume_dist \
          dense_rank every first_value lag last_value lead max min mode nth_value ntile percent_rank \
          percentile_cont percentile_disc rank row_number stddev stddev_pop stddev_samp string_agg \
          sum var_pop var_samp variance",
-        // Numbers
+        // Mathematical functions.
         "abs acos asin atan atan2 cbrt ceil ceiling cos degrees div exp floor gcd lcm ln log log10 \
          mod pi pow power radians round sign sin sqrt tan trunc width_bucket",
-        // Strings
+        // String functions.
         "ascii bit_length btrim char_length character_length chr concat concat_ws decode encode \
          format initcap left length lower lpad ltrim md5 octet_length quote_ident quote_literal \
          regexp_count regexp_like regexp_match regexp_matches regexp_replace regexp_split_to_array \
          regexp_split_to_table regexp_substr repeat replace reverse right rpad rtrim sha256 \
          split_part starts_with strpos to_char to_hex to_number translate upper",
-        // Dates and times
+        // Date and time functions.
         "age current_date current_time current_timestamp date date_bin date_part date_trunc \
          localtime localtimestamp make_date make_interval make_time make_timestamp now timezone \
          to_date to_timestamp",
-        // Arrays and ranges
+        // Array and range functions.
         "array_append array_cat array_length array_lower array_position array_prepend array_remove \
          array_to_string array_upper cardinality daterange generate_series generate_subscripts \
          int4range int8range isempty numrange string_to_array tsrange tstzrange unnest",
-        // JSON
+        // JSON functions.
         "json_agg json_array_elements json_array_elements_text json_array_length json_build_array \
          json_build_object json_each json_each_text json_extract_path json_extract_path_text \
          json_object_agg json_typeof jsonb_agg jsonb_array_elements jsonb_array_elements_text \
@@ -59,10 +59,10 @@ static PURE_FUNCTIONS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
          jsonb_extract_path jsonb_extract_path_text jsonb_object_agg jsonb_object_keys \
          jsonb_path_exists jsonb_path_query jsonb_set jsonb_strip_nulls jsonb_typeof row_to_json \
          to_json to_jsonb",
-        // Text search
+        // Text search functions.
         "phraseto_tsquery plainto_tsquery to_tsquery to_tsvector ts_headline ts_rank ts_rank_cd \
          websearch_to_tsquery",
-        // The session's role
+        // Functions that return the session's role.
         "current_user session_user user",
     ];
     groups.into_iter().flat_map(str::split_ascii_whitespace).collect()
@@ -194,8 +194,9 @@ fn is_pure_function(name: &ObjectName) -> bool {
     }
 }
 
-/// Whether `name` is not a system view. Views such as `pg_locks` and `sys.nodes` describe the node
-/// or cluster that is asked, so a query on them must not be moved to a reader.
+/// Whether `name` is a user's relation rather than a system view. Views such as `pg_locks` and
+/// `sys.nodes` describe the node or cluster that is asked, so a query on them must not be routed to
+/// a read-only node.
 fn is_user_relation(name: &ObjectName) -> bool {
     let is_system = |part: &String| part == "sys" || part.starts_with("pg_");
     // sqlparser misreads `FROM ONLY t` as a table `only` with the alias `t`. That hides the real

@@ -1,8 +1,10 @@
-//! Chooses addresses from the results of probes. A state machine without I/O.
+//! Chooses the node addresses for reads and writes from the results of probes. A state machine
+//! without I/O.
 //!
-//! An address is usable if its last probe succeeded, and its node is ready and in the highest epoch
-//! ever seen. Writes go to the nearest usable addresses of the primary. Reads go to the nearest
-//! usable addresses, preferably read-only ones.
+//! An address is usable if its last probe succeeded, its node is ready, and it reports the highest
+//! epoch that the pool has seen. (The epoch rises with every switchover or failover.) Writes go to
+//! the nearest usable addresses of the primary. Reads go to the nearest usable addresses,
+//! preferably read-only ones.
 
 mod members;
 
@@ -34,7 +36,8 @@ enum Health {
     Up(Report),
     Silent,
     Down(String),
-    /// The address belongs to a different global database, which has this id.
+    /// The node at this address belongs to a different global database (a primary and its standbys)
+    /// than the pool's. The value is the id of that database.
     Foreign(String),
 }
 
@@ -45,7 +48,7 @@ struct Target {
     round_trips: VecDeque<Duration>,
 }
 
-/// Progress of the first probes.
+/// The state of the pool's initial probes of its hosts, for which `Pool::connect` waits.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Startup {
     Probing,
@@ -116,8 +119,8 @@ impl Routing {
         }
     }
 
-    /// Marks the address as unusable. If it is not a seed and no responding node lists it any more,
-    /// removes it altogether.
+    /// Marks the address as unusable. Forgets the address altogether if it is not one of the
+    /// configured hosts (a seed) and no responding node lists it any more.
     fn set_unusable(&mut self, address: &Address, health: Health) {
         let Some(target) = self.targets.get_mut(address) else { return };
         target.health = health;
@@ -179,7 +182,8 @@ impl Routing {
     }
 
     /// The usable addresses: at most one writable and one read-only address per node. An address
-    /// that the node advertises is preferred to a seed address, which may be a load balancer.
+    /// that the node advertises is preferred to an address from the pool's configuration, which may
+    /// be a load balancer.
     fn usable(&self) -> Vec<Candidate<'_>> {
         let (mut candidates, epoch) = (BTreeMap::new(), self.members.epoch());
         for (address, target) in &self.targets {

@@ -45,8 +45,9 @@ impl Pool {
     {
         if self.config().split_reads && is_read_only(sql) {
             match self.read(&body).await {
-                // A view, a policy or an overloaded function tried to write. The transaction was
-                // read-only, so nothing was applied.
+                // The statement looked read-only but tried to write, through a view, a policy or an
+                // overloaded function. The read-only transaction applied nothing, so run the
+                // statement again on the writer.
                 Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {}
                 result => return result,
             }

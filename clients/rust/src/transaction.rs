@@ -32,15 +32,17 @@ const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// The limit on `read_only_sql_transaction` (25006) errors for one transaction. Each retry goes to
-/// a node that was writable when probed, so repeated errors mean that the SQL role or the
-/// transaction's own statements make it read-only.
+/// The maximum number of `read_only_sql_transaction` (25006) errors before a transaction is no
+/// longer retried. Each retry goes to a node that was writable when probed. So if the error
+/// repeats, the transaction is read-only because of its SQL role's settings or its own statements,
+/// and retrying cannot help.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The open transaction that a body works in. It dereferences to [`tokio_postgres::Client`].
+/// The open transaction that `Pool::transaction` passes to the application's closure. It
+/// dereferences to [`tokio_postgres::Client`].
 ///
-/// The body must not run COMMIT or ROLLBACK. Savepoints are allowed.
+/// The closure must not run COMMIT or ROLLBACK. Savepoints are allowed.
 #[derive(Clone, Debug)]
 pub struct Transaction(Arc<Lease>);
 
@@ -59,8 +61,8 @@ impl Transaction {
     async fn end(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
         let ended = self.batch_execute(statement).await;
         let is_idle = ended.as_ref().err().is_none_or(|error| !is_disconnected(error));
-        // Do not reuse the connection if the body kept a `Transaction` handle, because it could
-        // still run statements through that handle.
+        // Do not reuse the connection if the application's closure kept a `Transaction` handle,
+        // because it could still run statements through that handle.
         self.0.is_reusable.store(is_idle && Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
         ended
     }
@@ -75,8 +77,8 @@ impl Deref for Transaction {
 }
 
 impl Drop for Lease {
-    /// Closes the connection unless the transaction ended cleanly, for example when its future was
-    /// dropped. The server then rolls the transaction back.
+    /// Closes the connection unless the transaction ended cleanly, so that the server rolls the
+    /// transaction back. This happens, for example, when the transaction's future is dropped.
     fn drop(&mut self) {
         if !*self.is_reusable.get_mut() {
             drop(self.connection.take().map(Connection::take));

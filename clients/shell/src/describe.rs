@@ -8,8 +8,8 @@ use crate::ShellError;
 use crate::render::{OutputFormat, ResultWriter, Value};
 use crate::runner::Runner;
 
-/// Converts one part of a pattern for LIKE. Outside double quotes, letters are folded to lower
-/// case, and `*` and `?` are wildcards.
+/// Converts the schema part or the name part of a `\d` pattern into a LIKE pattern. Outside double
+/// quotes, letters are folded to lower case, and `*` and `?` are wildcards.
 fn like_pattern(part: &str) -> String {
     let mut pattern = String::new();
     let mut is_quoted = false;
@@ -272,8 +272,8 @@ async fn describe_one(
         std::io::stdout().write_all(&output)?;
         return Ok(true);
     }
-    // Use `abandon` to print the table without a row count. The indexes and constraints follow
-    // instead.
+    // Print the table with `abandon`, which omits the row count. The indexes and constraints are
+    // printed below the table instead.
     writer.abandon(&mut output)?;
     let mut sections: Vec<(&str, String)> = Vec::new();
     if matches!(kind, "r" | "p" | "m") {

@@ -52,7 +52,8 @@ fn is_complete(text: &str) -> bool {
         return true;
     }
     let mut splitter = Splitter::default();
-    // Oversized text is submitted, so that the runner reports the error.
+    // Treat oversized text as complete, so that it is submitted and the size error is reported when
+    // it is run.
     if !splitter.push(text) || !splitter.push("\n") {
         return true;
     }

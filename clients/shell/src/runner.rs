@@ -155,7 +155,8 @@ impl Runner {
         Ok(was_idle)
     }
 
-    /// The output format, with `\x` applied.
+    /// The output format to use: the selected format, except that `\x` (expanded display) turns a
+    /// table into vertical output.
     pub(crate) fn effective_format(&self) -> OutputFormat {
         match self.format {
             OutputFormat::Table if self.is_expanded => OutputFormat::Vertical,
@@ -263,7 +264,8 @@ impl Runner {
         });
     }
 
-    /// Runs one of the shell's own queries. After an error, prints it and returns `None`.
+    /// Runs a query that the shell itself issues, such as for `\d`, and returns its rows. If the
+    /// query fails, prints the error and returns `None`.
     pub(crate) async fn rows(
         &mut self,
         query: &str,

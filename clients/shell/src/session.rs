@@ -1,4 +1,4 @@
-//! The shell's own session, on `pg-client`.
+//! The shell's connection to the server, built on the `pg-client` crate.
 
 use pg_client::{Connection, Diagnostic, Error, Login, Message, TransactionStatus, frontend};
 use tokio_postgres::config::{ChannelBinding, Config};

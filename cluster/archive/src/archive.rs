@@ -54,7 +54,7 @@ impl Archive {
         })
     }
 
-    /// Opens the existing archive of any cluster.
+    /// Opens the existing archive at `location`, without checking which cluster it belongs to.
     pub fn connect(location: &Location, key_file: Option<&Path>) -> Result<Archive> {
         Archive::open(location.connect()?, key_file.map(Key::read).transpose()?, None)
     }
@@ -120,9 +120,9 @@ impl Archive {
         Ok(ids.any(|id| id.epoch >= manifest.epoch() && !manifest.layers().contains_key(&id)))
     }
 
-    /// Writes an empty manifest edit. Every edit contains a copy of its predecessor, so afterwards
-    /// the archive's last change survives the loss of either edit. The next regular edit has the
-    /// same effect.
+    /// Protects the manifest's last edit against loss, by writing an empty edit after it. Every
+    /// edit contains a copy of its predecessor, so the last change then survives the loss of either
+    /// object. The next regular edit has the same effect.
     pub fn protect_end(&self) -> Result<()> {
         self.with_log(ManifestLog::repeat_last_edit)
     }
@@ -177,7 +177,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Pins a timestamp under a new name that a user has chosen.
+    /// Creates a named snapshot: keeps the timestamp `at` restorable under `name`, which must not
+    /// be in use.
     pub fn create_snapshot(&self, name: &str, at: Timestamp) -> Result<()> {
         check_name(name)?;
         if self.refresh()?.pins().contains_key(name) {

@@ -1,8 +1,10 @@
-//! The archive's single writer: ships the commit stream as log layers, and maintains them.
+//! The archiver, which is the archive's only writer. It uploads the commit stream as files of
+//! changes (log layers), and runs maintenance: merging layers, taking snapshots and expiring old
+//! data.
 //!
-//! [`Archiver::ship`] and [`Archiver::maintain`] are blocking steps for two threads, so a long
-//! snapshot does not delay the log. Each starts from the manifest, and can be retried after any
-//! error.
+//! [`Archiver::ship`] uploads and [`Archiver::maintain`] runs maintenance. Both block and are meant
+//! for separate threads, so that a long snapshot does not delay the upload of new commits. Each
+//! call starts from the state in the manifest, and can be retried after any error.
 
 mod maintenance;
 
@@ -44,7 +46,8 @@ struct Shipping {
     stored: Timestamp,
 }
 
-/// Writes one cluster's commits to an archive that it has claimed.
+/// Writes one cluster's commits to an archive. It has registered itself in the manifest as the
+/// archive's only writer.
 pub struct Archiver {
     archive: Archive,
     source: Source,
@@ -64,7 +67,8 @@ pub struct Archiver {
 }
 
 impl Archiver {
-    /// Takes over the archive, which fences the previous archiver.
+    /// Makes this node the archive's writer. The previous archiver can no longer change the archive
+    /// afterwards.
     pub fn claim(
         archive: Archive,
         source: Source,
@@ -112,7 +116,8 @@ impl Archiver {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// This archiver's epoch. Fails if the archiver was stopped, or knows that another has replaced
+    /// The epoch under which this archiver writes to the archive; the epoch rises whenever a node
+    /// takes over archiving. Fails if this archiver was stopped, or knows that another has replaced
     /// it.
     pub fn epoch(&self) -> Result<u64> {
         let manifest = self.archive.manifest();

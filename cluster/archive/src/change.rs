@@ -15,7 +15,8 @@ const PUT: u8 = 0;
 const DELETE: u8 = 1;
 const ADD: u8 = 2;
 
-/// An encoded change. The default is no change.
+/// The net change of one key over a time range, in encoded form: a put, a delete or deltas. The
+/// default value means that the key is unchanged.
 #[derive(Default)]
 pub struct Change(Vec<u8>);
 
@@ -23,7 +24,7 @@ fn inconsistent(reason: impl std::fmt::Display) -> Error {
     Error::Inconsistent(format!("a change cannot be applied: {reason}"))
 }
 
-/// Whether an encoded change needs the row's earlier value.
+/// Whether an encoded change is a delta, which can be applied only to the row's earlier value.
 pub fn is_delta(encoded: &[u8]) -> bool {
     encoded.first() == Some(&ADD)
 }
@@ -83,8 +84,8 @@ impl Change {
         }
     }
 
-    /// The row that results from this change, or `None` if there is no row. The change must cover
-    /// the key's whole history.
+    /// The row that results from this change, or `None` if there is no row. The change must combine
+    /// all of the key's changes since it was created, because a delta alone does not give a row.
     pub fn row(&self) -> Result<Option<&[u8]>> {
         match &self.0[..] {
             [PUT, row @ ..] => Ok(Some(row)),

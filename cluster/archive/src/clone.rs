@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 use crate::image::{Image, Rows};
 use crate::layer::KeyRange;
 
-/// Opens an engine that overlays `local` on the archive's rows at the pin `name`.
+/// Opens the storage engine of a clone. Reads see the clone's own changes in `local` on top of the
+/// archived rows, as of the timestamp that is pinned in the archive under `name`.
 pub fn open_clone(
     archive: &Archive,
     name: &str,
@@ -43,8 +44,8 @@ pub fn open_clone_at(
     Ok(Arc::new(OverlayEngine::new(local, Arc::new(image))))
 }
 
-/// Runs a read of the archive without charging its memory to the calling statement, because the
-/// blocks that it loads stay in a shared cache.
+/// Runs `work`, a read from the archive, without counting its allocations against the calling
+/// statement's memory limit, because the blocks that it loads stay in a shared cache.
 fn read<T>(work: impl FnOnce() -> Result<T>) -> std::result::Result<T, EngineError> {
     limits::uncharged(work).map_err(|error| {
         let message = format!("could not read the base of this clone: {error}");
@@ -62,8 +63,9 @@ impl Base for Image {
     }
 
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
-        // The calling statement frees the row, so return a copy that is charged to the statement's
-        // memory budget.
+        // Copy the row, so that its allocation counts against the calling statement's memory limit.
+        // The original was allocated outside that limit, but it is the statement that will free the
+        // returned row.
         let row = read(|| self.row(key))?;
         let charged = row.as_deref().map(Bytes::copy_from_slice);
         limits::uncharged(|| drop(row));
@@ -76,7 +78,7 @@ impl Base for Image {
     }
 }
 
-/// A scan of the clone's base image. The `Option` is `None` only during `drop`.
+/// A scan of the archived rows that a clone is based on. The `Option` is `None` only during `drop`.
 struct BaseRows(Option<std::result::Result<Rows, EngineError>>);
 
 impl PairStream for BaseRows {

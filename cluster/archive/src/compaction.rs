@@ -1,10 +1,10 @@
 //! Chooses the archive's next maintenance job from its manifest. No I/O.
 //!
-//! - Log layers are merged in tiers, so an instant needs a number of layers that is logarithmic in
-//!   the log's length.
-//! - A snapshot is due when the log since the last one is as large as that one. This bounds a
-//!   restore to about twice the database, and keeps the space for snapshots proportional to the
-//!   log.
+//! - Log layers (files of archived changes) are merged in tiers, so the number of layers that a
+//!   restore reads is logarithmic in the amount of archived changes.
+//! - A new full snapshot is due when the changes since the last snapshot are as large as that
+//!   snapshot. A restore therefore reads at most about twice the size of the database, and the
+//!   space for snapshots stays proportional to the space for changes.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ pub struct Tuning {
     pub file_bytes: usize,
     /// The memory limit for the commits that are collected into one new log layer.
     pub batch_bytes: usize,
-    /// The number of log layers of one level that are merged into one layer of the next level.
+    /// How many log layers (files of archived changes) of one compaction level are merged into one
+    /// layer of the next level.
     pub fan_in: usize,
     /// A new snapshot is due when the log layers since the last snapshot are as large as that
     /// snapshot, and at least this large.
@@ -51,9 +52,10 @@ impl Default for Tuning {
 pub enum Job {
     /// Take a snapshot from the cluster's storage.
     Capture(Timestamp),
-    /// Compute a new snapshot layer at this timestamp from the archive's existing layers.
+    /// Compute a new full snapshot at this timestamp from the snapshot and changes that are already
+    /// archived, without reading the cluster's storage.
     Consolidate(Timestamp),
-    /// Merge consecutive log layers.
+    /// Merge these consecutive layers of archived changes into one layer.
     Merge(Vec<Arc<Layer>>),
     Expire(Timestamp),
 }
@@ -110,8 +112,9 @@ pub fn next_merge(
     Some(tier[..tier.len().min(MAX_MERGE_INPUTS)].to_vec())
 }
 
-/// Finds consecutive small log layers between the last two snapshots. No more layers will be added
-/// there, so they are merged without waiting for `fan_in` layers of one level.
+/// Finds consecutive small layers of changes between the last two snapshots, to be merged. No more
+/// layers will be added in that time range, so these are merged without waiting for the usual
+/// number (`fan_in`) of layers of one level.
 fn leftovers(manifest: &Manifest, tuning: &Tuning) -> Option<Vec<Arc<Layer>>> {
     let mut snapshots = manifest.snapshots().rev();
     let (end, start) = (snapshots.next()?.to, snapshots.next()?.to);

@@ -24,13 +24,14 @@ use crate::store::Store;
 
 /// The name of the archive's header object, which is stored as plain text.
 pub const HEADER: &str = "archive.json";
-/// The name of a second copy of the header. The copy exists because no frame can be read without
-/// the header.
+/// The object name of a second copy of the archive's header. The copy exists because no other
+/// object of the archive can be decoded without the header.
 pub const HEADER_COPY: &str = "archive-copy.json";
-/// The format version of the header, and of every frame that uses no feature of a later version.
+/// The first version of the archive format. The header is written with it, and so is every stored
+/// frame of data that needs no feature of a later version.
 pub const FIRST_FORMAT: u8 = 1;
-/// The format number of manifest edits and checkpoints whose stream positions may include each
-/// journal's last commit timestamp (its head).
+/// The archive format version that adds each journal's last commit timestamp (its head) to the
+/// stream positions in manifest edits and checkpoints.
 pub const FORMAT_WITH_HEADS: u8 = 2;
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
@@ -119,8 +120,8 @@ fn check_format(format: u8, newest: u8) -> Result<()> {
     Ok(())
 }
 
-/// Reads and writes an archive's objects: the store, with the header and the key needed to
-/// checksum, encrypt and decrypt their frames.
+/// Reads and writes an archive's objects. It combines the object store with the archive's header
+/// and key, which are needed to checksum, encrypt and decrypt the objects' contents.
 pub struct Objects {
     store: Arc<dyn Store>,
     header: Header,
@@ -233,7 +234,8 @@ impl Objects {
         [&self.header.archive_id.as_bytes()[..], &offset.to_le_bytes(), name.as_bytes()].concat()
     }
 
-    /// Appends a frame to `object`.
+    /// Encodes `plain` as a frame (compressed, encrypted if there is a key, and checksummed), and
+    /// appends it to `object`, the contents of the archive object `name`.
     pub fn seal(&self, name: &str, plain: &[u8], object: &mut Vec<u8>) {
         self.seal_as(FIRST_FORMAT, name, plain, object);
     }
@@ -259,7 +261,8 @@ impl Objects {
         object.extend_from_slice(&rest);
     }
 
-    /// Verifies a frame's checksum and returns its format and its body.
+    /// Verifies the checksum of a frame (one checksummed unit of an archive object), and returns
+    /// the frame's format version and its body.
     pub fn check<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<(u8, &'a [u8])> {
         let Some((checksum, rest @ [format, body @ ..])) = frame.split_first_chunk() else {
             return Err(Error::damaged(name, "truncated"));

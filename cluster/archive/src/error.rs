@@ -10,7 +10,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// An archive error. Its message never contains credentials or keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The operator must correct a URL, key, name or time.
+    /// The request is invalid: the operator must correct the archive's URL, the key, a snapshot
+    /// name or a restore time.
     #[error("{0}")]
     Invalid(String),
     #[error("there is no archive at {0}")]
@@ -28,14 +29,15 @@ pub enum Error {
     /// The objects are intact, but do not give the expected rows.
     #[error("the archive is inconsistent: {0}")]
     Inconsistent(String),
-    /// The archive is another cluster's, or needs a newer binary.
+    /// The archive belongs to another cluster, or only a newer binary can read it.
     #[error("{0}")]
     Incompatible(String),
     #[error("another node has taken over archiving")]
     Fenced,
     #[error("this node's journals were trimmed past the end of the archive")]
     Trimmed,
-    /// The cluster cannot serve the archiver now.
+    /// The cluster is temporarily unable to supply what the archiver needs, for example because it
+    /// has no quorum.
     #[error("{0}")]
     NotReady(String),
     #[error(transparent)]
@@ -54,7 +56,8 @@ impl Error {
         Error::Damaged { name: name.to_owned(), reason: reason.to_string() }
     }
 
-    /// Whether data in the archive is lost.
+    /// Whether this error means that data in the archive is missing or corrupt, as opposed to a
+    /// failure to reach it.
     pub fn is_damage(&self) -> bool {
         matches!(
             self,

@@ -1,10 +1,11 @@
 //! Computes the time that decides which archived data expires. Expiry cannot be undone, so this
-//! time does not follow a jump of the wall clock.
+//! time must not follow a jump of the wall clock.
 //!
-//! This *confirmed time* moves towards the wall time at the archive's end, but at most a few times
-//! as fast as the archiver's monotonic clock runs. It keeps up with a correct clock, catches up
-//! gradually after the cluster was stopped, and hardly moves while a clock is briefly wrong. It is
-//! stored in the archive, so a restart does not advance it either.
+//! This *confirmed time* moves towards the wall-clock time of the archive's latest data, but at
+//! most a few times as fast as real time, as measured by the archiver's monotonic clock. So it
+//! keeps up with a correct clock, catches up gradually after the cluster was stopped, and hardly
+//! moves while a clock is briefly wrong. It is stored in the archive, so that it does not jump at a
+//! restart either.
 
 use std::time::Duration;
 
@@ -25,16 +26,17 @@ const MAX_SPEED: u64 = 4;
 /// in a virtual machine it can jump too.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// On a store that charges for requests, `ExpiryClock` stores its time, and old data expires, only
-/// in steps of this size.
+/// The step size for backup expiry on an object store that charges for requests. To save requests,
+/// `ExpiryClock` writes its time to the store, and advances the expiry cutoff, only once per step.
 const METERED_STEP_NANOS: u64 = 3_600 * 1_000_000_000;
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Tracks the wall-clock time that is trusted for expiring old data (the *confirmed time*). Wall
-/// times are in nanoseconds.
+/// Tracks the *confirmed time*: the time of day by which old backup data expires. It follows the
+/// wall clock at a limited speed, so that a clock jump cannot expire data early. Times of day are
+/// in nanoseconds.
 #[derive(Default)]
 pub struct ExpiryClock {
     /// The wall-clock time that is trusted for expiring old data, and the reading of the monotonic
@@ -82,8 +84,8 @@ impl ExpiryClock {
     }
 }
 
-/// The wall-clock time from which `ExpiryClock` starts if the archive stores none. It is chosen so
-/// that no more data expires than already has.
+/// The wall-clock time from which `ExpiryClock` starts if the archive has no stored time. The
+/// result is early enough that nothing expires beyond what has already expired.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };

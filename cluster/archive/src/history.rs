@@ -30,8 +30,8 @@ use crate::stream::{JournalHeads, JournalReader, StreamPosition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The stream position is on this node's history: streaming from it yields exactly the commits
-    /// that the archive or standby lacks.
+    /// This node has the same commits that led to the checked stream position. Streaming from that
+    /// position yields exactly the commits that the archive or standby lacks.
     Continues,
     /// This node's journals have not reached the stream position being checked. Either the node
     /// lags, or its data directory was rolled back and it has committed nothing since.
@@ -40,9 +40,9 @@ pub enum Verdict {
 }
 
 struct JournalScan {
-    /// The timestamp of the journal's last commit that the stream position covers. A commit is
-    /// covered if its entry is at or before the position's entry, or if its timestamp is at or
-    /// before the position's watermark.
+    /// The timestamp of this journal's last commit among those that a reader at the checked stream
+    /// position has already consumed. A commit counts as consumed if its entry is at or before the
+    /// position's entry, or if its timestamp is at or before the position's watermark.
     head: Timestamp,
     /// Whether the journal ends before the stream position that was scanned for.
     is_short: bool,
@@ -77,9 +77,10 @@ fn scan_journal(
     Ok(JournalScan { head, is_short: false })
 }
 
-/// Returns `position` with each journal's head (the timestamp of its last commit) filled in. The
-/// position must be on this node's history, and local storage must have reached it. Blocks on the
-/// disk. Fails with [`Error::Trimmed`] if the journals no longer reach back to the position.
+/// Returns `position`, a position in the commit stream, with each journal's head (the timestamp of
+/// its last commit) filled in. The position must have been reached by this node's own commits, not
+/// by a diverged copy's, and local storage must have reached it. Blocks on disk I/O. Fails with
+/// [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn with_heads(
     position: StreamPosition,
     journals: &dyn JournalReader,

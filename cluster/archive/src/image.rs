@@ -16,7 +16,8 @@ use crate::error::Result;
 use crate::layer::{self, Cache, Cursor, KeyRange, Layer, LayerReader, Merge};
 use crate::store::map_concurrently;
 
-/// The timestamps of the range tombstones in the log layers, by the prefix that each deletes.
+/// The range tombstones in the archived changes: for each deleted key prefix, the timestamp of its
+/// deletion.
 #[derive(Default)]
 struct RangeDeletions(HashMap<Vec<u8>, Timestamp>);
 
@@ -32,8 +33,9 @@ impl RangeDeletions {
     }
 }
 
-/// The database at one timestamp. Unless that timestamp is pinned, reads can fail with
-/// [`Error::Missing`] once its layers are compacted or expire.
+/// A read-only view of the archived database as of one timestamp. Unless a pin in the manifest
+/// protects that timestamp, reads can fail with [`Error::Missing`] once the files that they need
+/// are compacted or expire.
 #[derive(Clone)]
 pub struct Image {
     objects: Arc<Objects>,
@@ -113,8 +115,9 @@ impl Image {
     fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
-        // A clone, which reads through a cache, opens its cursors one after another: for its short
-        // scans, starting threads would cost more than the cache misses.
+        // When reading through a cache, as a clone does, open the layers' cursors sequentially
+        // instead of in parallel. A clone's scans are short, so starting threads would cost more
+        // than the cache misses.
         let cursors = match self.is_cached {
             true => self.readers.iter().map(open).collect(),
             false => map_concurrently(self.objects.store(), &self.readers, open),
@@ -141,7 +144,7 @@ impl Image {
     }
 }
 
-/// A scan of an [`Image`].
+/// An iterator over the rows of an [`Image`], which is the archived database as of one timestamp.
 pub struct Rows {
     merge: Merge,
     deletions: Arc<RangeDeletions>,

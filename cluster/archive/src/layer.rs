@@ -30,7 +30,8 @@ pub const FOLDER: &str = "layers";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayerId {
-    /// The epoch of the archiver that wrote the layer.
+    /// The archive's epoch when the layer was written. The epoch rises whenever a node takes over
+    /// archiving.
     pub epoch: u64,
     pub random: u64,
 }
@@ -53,8 +54,8 @@ impl LayerId {
 pub enum LayerKind {
     /// Holds every row as of the layer's `to` timestamp.
     Snapshot,
-    /// Holds every change after the layer's `from` timestamp, up to and including `to`. `level` is
-    /// the number of merges that the data has gone through.
+    /// The layer holds every change after its `from` timestamp, up to and including `to`. `level`
+    /// is the number of times that its data has been merged by compaction.
     Log { level: u8 },
 }
 
@@ -91,8 +92,8 @@ impl Layer {
     }
 }
 
-/// The key range of a file or block, and the byte range of its frame. For a file, the byte range is
-/// that of its index frame.
+/// The first and last key of one archive file or block, and the range of bytes at which it is
+/// stored. For a file, the byte range is that of the file's index.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Extent {
     pub first_key: Bytes,
@@ -128,7 +129,8 @@ impl KeyRange {
         self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// The indexes of the sorted extents that may hold keys of the range.
+    /// Returns the indexes of those `extents` that may hold keys in this range. `extents` are the
+    /// key ranges of files or blocks, in sorted order.
     pub(crate) fn select(&self, extents: &[Extent]) -> std::ops::Range<usize> {
         let start = extents.partition_point(|extent| extent.last_key < self.start);
         start..extents.partition_point(|extent| self.ends_after(&extent.first_key)).max(start)

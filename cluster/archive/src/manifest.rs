@@ -44,8 +44,8 @@ const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterShape {
     pub adjudicators: u32,
-    /// The cluster's home regions. Their order matters, because table ids contain an index into
-    /// this list.
+    /// The cluster's home regions, each of which has a shard of its own. Their order matters,
+    /// because table ids contain an index into this list.
     pub home_regions: Vec<String>,
     /// The cluster version. Archived rows may use the formats of this version.
     pub version: ClusterVersion,
@@ -82,7 +82,7 @@ impl PinKind {
 pub struct Pin {
     pub kind: PinKind,
     pub at: Timestamp,
-    /// The timestamp up to which the archive reached when the pin was made.
+    /// The archive's end timestamp when the pin was created.
     created: Timestamp,
     layers: Vec<LayerId>,
 }
@@ -103,7 +103,7 @@ pub struct Manifest {
     pins: BTreeMap<String, Pin>,
     layers: BTreeMap<LayerId, Arc<Layer>>,
     cutoff: Timestamp,
-    /// The end of the newest layer that was found damaged.
+    /// The end timestamp (`to`) of the newest layer that was found to be damaged.
     damaged_until: Option<Timestamp>,
     #[serde(skip)]
     damage: Option<Damage>,
@@ -145,8 +145,8 @@ impl Manifest {
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
     }
 
-    /// Whether the archive stores redundant copies of edits, pins and the header, and the time used
-    /// for expiry. All of these need cluster version 3.
+    /// Whether the archive uses the features that need cluster version 3: redundant copies of
+    /// manifest edits, pins and the header, and a stored time for expiry.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -157,7 +157,7 @@ impl Manifest {
         self.shape.version >= ClusterVersion::V3
     }
 
-    /// The format of the frames that hold this manifest and its edits.
+    /// The archive format version in which this manifest and its edits are written.
     fn frame_format(&self) -> u8 {
         if self.stores_heads() { FORMAT_WITH_HEADS } else { FIRST_FORMAT }
     }
@@ -175,9 +175,10 @@ impl Manifest {
             let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
-        // The `Expire` edit also drops the pins of abandoned restores, and measures their age only
-        // by commit timestamps. So expire nothing if that would drop a pin that is not yet old by
-        // wall time.
+        // Expire nothing if expiry would wrongly abort a running restore. A restore protects its
+        // data with a pin, and the `Expire` edit drops such pins once they are old, measured by
+        // commit timestamps. After a clock jump, a pin can be old by that measure although it is
+        // still recent by wall time.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self
             .pins
@@ -193,7 +194,8 @@ impl Manifest {
         &self.pins
     }
 
-    /// All layers, including those that only pins refer to.
+    /// All layers of the archive, including expired or merged ones that are kept only because a
+    /// pin, such as a named snapshot, refers to them.
     pub(crate) fn layers(&self) -> &BTreeMap<LayerId, Arc<Layer>> {
         &self.layers
     }

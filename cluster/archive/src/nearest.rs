@@ -15,7 +15,7 @@ use crate::verify::incomplete_layers;
 /// before it is suggested to the user. For layers beyond this budget, only the file sizes are
 /// checked.
 const CHECK_BYTES: u64 = 256 << 20;
-/// The precision of a [`WallTime`].
+/// One microsecond in nanoseconds, which is the precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;
 
 /// Adds the nearest restorable time to an error that names a damaged or missing object.

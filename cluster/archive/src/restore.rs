@@ -25,8 +25,9 @@ use crate::nearest;
 /// Rows pass from the thread that merges to the one that writes in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
-/// After skipping this many keys of a table that is not being restored, seek past the table.
-/// Seeking is not done at once, because it costs requests to every layer.
+/// A restore that leaves out a table first skips this many of its keys one by one, and only then
+/// seeks past the table. It does not seek at once, because a seek costs a request to the object
+/// store for every layer.
 const SEEK_AFTER_KEYS: usize = 10_000;
 /// How many bytes of the source archive are verified when a clone is created. The remaining data is
 /// verified when the clone reads it.
@@ -111,8 +112,8 @@ pub fn with_pin<T>(
     result.map_err(|error| nearest::explain(archive, at, error))
 }
 
-/// Loads the database as of `at` into `engine`. `name` is a unique name for the pin that protects
-/// it meanwhile.
+/// Loads the database as of `at` into `engine`. Meanwhile a pin in the archive keeps the data for
+/// `at` from being deleted; `name` must be a unique name for that pin.
 pub fn restore(
     archive: &Archive,
     name: &str,
@@ -128,7 +129,8 @@ pub fn restore(
     })
 }
 
-/// Pins `at` permanently as `name`, and prepares `engine` for [`crate::open_clone`].
+/// Creates a clone of the archived database as of `at`. Adds a pin called `name`, which keeps that
+/// timestamp restorable until it is removed, and prepares `engine` for [`crate::open_clone`].
 pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) -> Result<()> {
     clone_as(archive, name, PinKind::Clone, at, engine)
 }
@@ -156,7 +158,8 @@ pub fn clone_as(
         set_base_name(engine, name)?;
         load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };
-    // If unpinning fails too, the pin stays listed and an operator can delete it.
+    // If the clone cannot be prepared, remove its pin from the archive again. If that fails too,
+    // the pin stays listed and an operator can delete it.
     prepare()
         .inspect_err(|_| drop(archive.unpin(name)))
         .map_err(|error| nearest::explain(archive, at, error))

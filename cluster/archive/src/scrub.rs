@@ -1,8 +1,10 @@
-//! Looks for damage while the archiver runs, and repairs it.
+//! The scrubber: checks the archive for damage in the background while the archiver runs, and
+//! repairs it.
 //!
-//! The header, the manifest and the pins' objects are rewritten from memory. A damaged layer is
-//! only recorded, which makes the archiver take a new snapshot. It is not deleted: its intact files
-//! and blocks, or a copy that an operator puts back, may still restore some times.
+//! A damaged header, manifest or pin object is rewritten from memory. A damaged layer (the data
+//! files) is only recorded in the manifest, which makes the archiver take a new snapshot. The layer
+//! is not deleted: some points in time may still be restorable from its intact files and blocks, or
+//! from a copy that an operator puts back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +33,7 @@ const MAX_PAUSE_FACTOR: u32 = 60;
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
-/// The page size of an S3 listing.
+/// The number of object names that one S3 list request returns at most.
 const NAMES_PER_LISTING: u64 = 1_000;
 
 /// Checks an archive in rounds, each of which verifies the next few layer files.
@@ -130,8 +132,9 @@ impl Scrubber {
 }
 
 fn report(archive: &Archive, layer: &Arc<Layer>, damage: &Error) -> Result<()> {
-    // Skip damage that is already recorded, and a layer that was deleted legitimately meanwhile
-    // because its last pin was removed.
+    // Report nothing if the manifest already records damage up to this layer's end. Also report
+    // nothing if the layer is no longer in the manifest: it was deleted legitimately, when the last
+    // pin that needed it was removed.
     if archive.manifest().damaged_until() >= Some(layer.to)
         || !archive.refresh()?.layers().contains_key(&layer.id)
     {

@@ -1,9 +1,10 @@
-//! Backup on a running node: follows the cluster's settings, keeps unarchived journal entries, and
-//! archives when elected.
+//! The backup service of a running node. It follows the cluster's backup settings, keeps journal
+//! entries from being trimmed until they are archived, and writes the archive if this node is
+//! elected as the archiver.
 //!
-//! The archiver broadcasts a report twice a second. It gives the other nodes their trim positions
-//! and their status, and keeps them from taking over. The periodic work in this file never waits
-//! for the store.
+//! The archiver broadcasts a progress report twice a second. The report tells the other nodes how
+//! far they may trim their journals and what backup status to show, and keeps them from taking
+//! over. The periodic work in this file never waits for the object store.
 
 mod election;
 mod settings;
@@ -45,7 +46,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a starting or stopping node waits for the archive to catch up.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// The service's interface to the node's cluster.
+/// What the backup service needs from the node and the cluster in which it runs.
 pub trait Cluster: Send + Sync {
     /// The nodes that can read all rows, and so may archive. Ascending.
     fn candidates(&self) -> Vec<u32>;
@@ -79,7 +80,7 @@ pub struct Config {
     pub is_witness: bool,
 }
 
-/// Whether to accept new settings whose store does not answer.
+/// Whether to accept new backup settings if the object store that they name does not respond.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IfUnavailable {
     Fail,
@@ -121,8 +122,8 @@ struct State {
     is_over_budget: bool,
     /// The timestamp that a caller is waiting to see archived.
     wanted: Timestamp,
-    /// Set if this node should make a heartbeat commit, which causes the archiver on another node
-    /// to extend the restorable window.
+    /// Set if this node should make a dummy commit. The commit causes the archiver, which runs on
+    /// another node, to advance the latest restorable time.
     wants_edit: bool,
 }
 
@@ -147,7 +148,8 @@ fn monotonic() -> Duration {
     Duration::from_nanos(runtime::clock::counter_nanos().unsigned_abs())
 }
 
-/// Runs an operation on an archive from async code.
+/// Runs a blocking archive operation on a thread of the blocking pool, so that async code can await
+/// it.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -315,13 +317,15 @@ impl BackupService {
         Status::of_node(&mut self.state.lock(), self.config.node, now)
     }
 
-    /// Asks the archiver to extend an idle database's restorable window now instead of at the next
-    /// idle interval. For callers that poll for the window's end. Does not block.
+    /// Asks the archiver to advance the latest restorable time now. While the database is idle, it
+    /// otherwise does so only at long intervals. This is for callers that poll the latest
+    /// restorable time. Does not block.
     pub fn extend_window(&self) {
         let mut state = self.state.lock();
         let idle = state.report.as_ref().filter(|report| report.unchanged_until.is_some());
         let Some(after_tip) = idle.map(|report| report.tip.watermark.next()) else { return };
-        // Make the request only once for each position of the archive's end.
+        // Ask the archiver to extend the archive, unless that was already requested since the
+        // archive's end last advanced.
         if state.wanted < after_tip {
             state.wanted = after_tip;
             state.wants_edit = state.archiver.is_none();
@@ -342,8 +346,8 @@ impl BackupService {
         self.config.cluster.commit(writes).await.map_err(Error::NotReady)
     }
 
-    /// Commits a heartbeat with a short timeout. A full disk rejects the commit, which must not
-    /// hold up archiving.
+    /// Makes a dummy commit, and waits for it only briefly. The result is ignored, because a full
+    /// disk rejects the commit, and that must not hold up archiving.
     async fn commit_heartbeat(&self) {
         let committing = runtime::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
         let _ = timeout(REPORT_INTERVAL, committing).await;
@@ -393,7 +397,8 @@ impl BackupService {
         })
     }
 
-    /// Changes the settings of the whole cluster, after checking that the archive opens with them.
+    /// Changes the cluster-wide backup settings, after checking that the archive can be opened with
+    /// the new settings.
     pub async fn configure(
         &self,
         change: &SettingsChange,
@@ -408,8 +413,9 @@ impl BackupService {
         let before = Settings::read(&self.config.source.storage)?;
         let mut change = change.clone();
         if before.destination.is_none() {
-            // While backup is off, put the key file from this node's `--archive-key-file` into the
-            // cluster's settings only if the same change also sets an archive location.
+            // Backup is off, so there is no archive that needs a key yet. Put this node's
+            // `--archive-key-file` into the cluster's settings only if this change also sets an
+            // archive location.
             let own = self.config.key_file.clone();
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),
@@ -439,15 +445,16 @@ impl BackupService {
         Ok(())
     }
 
-    /// Waits until everything acknowledged so far is archived, and returns that timestamp.
+    /// Waits until all commits that have been acknowledged so far are archived, and returns a
+    /// timestamp that covers them.
     pub async fn flush(&self) -> Result<Timestamp> {
         self.access()?;
         let now = self.reach_now().await?;
         self.state.lock().wanted = now;
         self.wake_worker.notify_one();
         if self.state.lock().archiver.is_none() {
-            // The archiver is on another node. Make a commit, or it would not advance the archive
-            // until its next idle interval.
+            // The archiver runs on another node. Make a dummy commit, because while the database is
+            // idle the archiver extends the archive only at long intervals.
             self.commit_heartbeat().await;
         }
         let is_archived =
@@ -458,8 +465,9 @@ impl BackupService {
         Err(Error::NotReady(format!("the archive has not caught up; backup is {}", self.status())))
     }
 
-    /// Waits until the acknowledged commits are archived. Returns that timestamp and a digest of
-    /// the cluster's own rows as of it, for comparison with the backup.
+    /// Waits until all acknowledged commits are archived. Returns the timestamp up to which they
+    /// are archived, and a digest of the live cluster's rows at that timestamp, for comparison with
+    /// the backup.
     pub async fn digest(&self) -> Result<(Timestamp, Digest)> {
         if !self.config.cluster.candidates().contains(&self.config.node) {
             return Err(Error::Invalid(

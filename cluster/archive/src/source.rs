@@ -1,5 +1,5 @@
-//! The cluster that is archived, as one of its nodes sees it, and which of its rows belong in a
-//! backup.
+//! The archiver's access to the local node's journals and storage, and the rule for which rows
+//! belong in a backup.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::error::{Error, Result};
 use crate::history::{self, Verdict};
 use crate::stream::{JournalReader, StreamPosition};
 
-/// The key tag of those rows in the sequence table that assign ranges of temporary table ids to
-/// nodes.
+/// The tag byte in the keys of the rows that assign ranges of temporary table ids to nodes. These
+/// rows are stored in the system table for sequences.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
 /// The key of a marker row that exists only while a standby is copying the primary's rows. During
@@ -28,9 +28,9 @@ pub fn seeding_key() -> Bytes {
     Bytes::copy_from_slice(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
 }
 
-/// Whether a key belongs in a backup. The state of the source's nodes and sessions does not: a
-/// restored cluster must not contact those nodes, wait for their locks, write to their archive, or
-/// take their place in a global database.
+/// Whether a key belongs in a backup. Keys that describe the backed-up cluster's nodes and sessions
+/// do not: a restored cluster must not contact those nodes, wait for their locks, write to their
+/// archive, or take over their role as a primary or standby.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
@@ -68,11 +68,14 @@ impl Source {
         }
     }
 
-    /// Whether a position lies on this node's history; see [`history::judge`]. Blocks on the disk.
+    /// Checks whether `position`, a position in the commit stream, was reached by the same commits
+    /// that this node has, rather than by those of a diverged copy; see [`history::judge`]. Blocks
+    /// on disk I/O.
     pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
         let own = self.position();
         let applied = own.watermark;
-        // After a restart, storage may be ahead of the journals until their leaders have sent the
+        // Fail if a journal cannot yet be read at the position that storage has applied. After a
+        // restart, storage may be ahead of the local journals until their leaders have sent the
         // commit index.
         for (journal, at) in own.positions {
             match self.journals.read(journal, at) {
@@ -96,7 +99,9 @@ impl Source {
         }
     }
 
-    /// Fails unless this node's journals continue the history that ends at `tip`.
+    /// Checks that this node can continue the archive from `tip`, the position in the commit stream
+    /// at which the archive ends. Fails if the node's journals are behind that position or have
+    /// diverged from it.
     pub(crate) fn check_continues(&self, tip: &StreamPosition) -> Result<()> {
         match self.judge(tip, Timestamp::ZERO)? {
             Verdict::Continues => Ok(()),
@@ -113,8 +118,9 @@ impl Source {
     }
 }
 
-/// Visits the archived rows as of `at` in key order. Each page is a new scan, so a slow visitor
-/// pins no engine files.
+/// Calls `visit` in key order for each row in the cluster's storage that belongs in a backup, as of
+/// `at`. The rows are read in pages, each with a new scan, so that a slow visitor does not keep the
+/// storage engine from deleting old files.
 pub fn scan(
     rows: &dyn ReadStorage,
     at: Timestamp,
@@ -127,7 +133,8 @@ pub fn scan(
         tau: at,
         direction: Direction::Ascending,
         filter: None,
-        // Setting any limit keeps the scan from filling the row cache.
+        // The limit is never reached. It is set because a scan with a limit does not fill the row
+        // cache.
         limit: Some(u64::MAX),
     };
     loop {

@@ -56,7 +56,7 @@ pub trait Store: std::fmt::Display + Send + Sync {
 pub enum Activity {
     /// No request is in flight, or the store has no timeouts.
     Idle,
-    /// Requests are in flight and within their timeouts.
+    /// Requests to the object store are in flight, and none has failed or timed out.
     Running,
     /// A request has failed for this reason, and is being retried.
     Failing(String),

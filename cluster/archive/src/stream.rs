@@ -90,8 +90,9 @@ pub enum Holder {
     Standbys,
 }
 
-/// Keeps a node's journals from being trimmed past what any `Holder` needs. Until a holder first
-/// calls [`Retention::set`], it is assumed to need every entry.
+/// Keeps a node's journals from being trimmed past the entries that the backup or the standbys
+/// (each a `Holder`) have yet to read. Until a holder first calls [`Retention::set`], it is assumed
+/// to need every entry.
 pub struct Retention {
     journals: Arc<journal::Node>,
     needed: Mutex<[Option<Positions>; 2]>,
@@ -115,7 +116,8 @@ impl Retention {
     }
 }
 
-/// A cursor over the merged journals. After an error it must be replaced.
+/// A cursor that reads the commits of all journals in timestamp order. After an error it is
+/// unusable, and the caller must create a new one.
 pub struct CommitStream {
     merge: Merge,
     read_up_to: BTreeMap<JournalId, Position>,
@@ -127,8 +129,9 @@ fn broken(error: MergeError) -> Error {
 }
 
 impl CommitStream {
-    /// Starts a stream at `position`, which must lie on the history of the journals that will be
-    /// read; see [`crate::Source::judge`].
+    /// Starts a stream at `position`. The caller must have checked with [`crate::Source::judge`]
+    /// that the position belongs to the journals that will be read, and not to a diverged copy of
+    /// them.
     pub fn new(position: StreamPosition) -> CommitStream {
         let merge = Merge::new(&position.positions, position.watermark);
         CommitStream { merge, read_up_to: position.positions.clone(), position }

@@ -22,7 +22,8 @@ impl fmt::Display for Window {
     }
 }
 
-/// A pinned point in time, such as a named snapshot.
+/// A point in time that the archive keeps restorable regardless of the retention period, such as a
+/// named snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub name: String,
@@ -44,12 +45,13 @@ pub struct Summary {
     /// The pinned points in time, such as named snapshots, oldest first.
     pub backups: Vec<Backup>,
     pub size_bytes: u64,
-    /// An object with data up to this time was found damaged.
+    /// The latest time whose archived data was found to be damaged, if any.
     pub damaged_until: Option<WallTime>,
-    /// Whether the damage also prevents restoring the most recent times. This lasts until a new
-    /// snapshot is complete.
+    /// Whether damage in the archive prevents restoring the most recent times. This lasts until a
+    /// new snapshot is complete.
     pub is_end_damaged: bool,
-    /// Descriptions of damage to objects other than layers, and of its repair.
+    /// Messages about damage to the archive's metadata (any object other than the data files), and
+    /// about its repair.
     pub damage: Vec<String>,
     pub parent: Option<Parent>,
 }
@@ -59,8 +61,9 @@ pub struct Summary {
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);
-        // If the clock was set back so far that the window would end before it starts, show the
-        // window as starting at that clock change.
+        // Choose the displayed start of the restorable time range. If the clock was set back so far
+        // within the range that it would appear to end before it starts, show it as starting at
+        // that clock change.
         let changes = manifest.clock().changes().filter(|change| (first..last).contains(change));
         let mut starts = std::iter::once(first)
             .chain(changes.map(Timestamp::next))

@@ -11,9 +11,9 @@ const MAX_NAME_BYTES: usize = 63;
 /// The archive records a change in the offset between commit timestamps and wall time only if the
 /// change is larger than this, or if the offset returns to zero.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// When the offset between commit timestamps and wall time shrinks gradually, it is recorded in
-/// small steps, and each step skips some wall time. A skip shorter than this is treated as such a
-/// step and not as a clock jump.
+/// The threshold between a slewed clock and a clock jump. When the offset between commit timestamps
+/// and wall time shrinks gradually, the archive records it in small steps, and each step skips some
+/// wall time. A skip shorter than this counts as such a step, not as a jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -94,9 +94,9 @@ impl Target {
     }
 }
 
-/// RFC 3339, or a date and a time of day followed by a zone: an offset, `UTC`, or a name such as
-/// `Europe/Berlin`. Other abbreviations are ambiguous, and so is a local time that a change of the
-/// clocks skips or repeats.
+/// Parses a time in RFC 3339 format, or a date and a time of day followed by a zone: an offset,
+/// `UTC`, or a name such as `Europe/Berlin`. Returns `None` for ambiguous input: any zone
+/// abbreviation other than `UTC`, or a local time that a daylight saving change skips or repeats.
 fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     let is_letter = |one: char| one.is_ascii_alphabetic();
     let is_offset = |zone: &str| zone.starts_with(['+', '-']);
@@ -147,8 +147,9 @@ pub fn check_name(name: &str) -> Result<()> {
     })
 }
 
-/// The history of the offset between commit timestamps and SQL's `now()`, which arises when a clock
-/// is set back. Each element is a timestamp, and the offset in nanoseconds that applies after it.
+/// The history of the offset between commit timestamps and the wall-clock time that SQL's `now()`
+/// shows. The two differ after a wall clock has been set back. Each element holds a timestamp, and
+/// the offset in nanoseconds that applies after it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClockHistory(Vec<(Timestamp, u64)>);
 
@@ -171,7 +172,8 @@ impl ClockHistory {
         self.0.drain(..self.0.partition_point(|(after, _)| *after < tau).saturating_sub(1));
     }
 
-    /// The timestamps after which the offset changes.
+    /// The commit timestamps after which the offset between cluster time and wall-clock time
+    /// changes.
     pub fn changes(&self) -> impl Iterator<Item = Timestamp> {
         self.0.iter().map(|(after, _)| *after)
     }
@@ -188,8 +190,10 @@ impl ClockHistory {
         for &(after, offset) in self.0.iter().rev() {
             match wall.plus_nanos(offset) {
                 tau if tau > end && tau.nanos_since(end) < SLEW_NANOS => return end,
-                // `time` is later than this period of the clock's history, but the clock may have
-                // shown it in an earlier period, before it was set back. Keep searching.
+                // `time` is later than every wall time in this period of constant clock offset, so
+                // a forward clock jump may have skipped it. Remember that jump as a fallback, but
+                // keep searching: the clock may have shown `time` in an earlier period, before it
+                // was set back.
                 tau if tau > end => jump = jump.or(Some(end)),
                 tau if tau > after => return tau,
                 _ => {}
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_day_follow_a_clock_that_was_set_back_and_forward() {
+    fn archive_maps_wall_times_to_commit_timestamps_across_clock_jumps() {
         let mut history = ClockHistory::default();
         history.set_offset(Timestamp(100 * SECOND), 30 * SECOND);
         history.set_offset(Timestamp(200 * SECOND), 0);

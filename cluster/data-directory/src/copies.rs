@@ -37,7 +37,8 @@ const FILE: &str = "last-start.json";
 pub enum Provenance {
     Original,
     Copy,
-    /// A copy on which `quorate cluster detach` has run. The next start has to complete the detach.
+    /// The directory is a copy that `quorate cluster detach` has begun to turn into a cluster of
+    /// its own. The next start has to complete that.
     Detaching,
 }
 
@@ -58,7 +59,7 @@ struct Location {
 #[serde(default)]
 struct LastStart {
     place: Option<Location>,
-    /// The cluster id under which a copy runs.
+    /// The cluster id under which the node runs if its data directory was found to be a copy.
     copy_id: Option<Uuid>,
     /// The new cluster id, while `quorate cluster detach` has begun but is not complete.
     detached_id: Option<Uuid>,
@@ -116,8 +117,8 @@ impl Location {
         let is_other_machine = machines.is_some_and(|(own, last)| own != last);
         match (self.is_same_directory(last), self.node_addr == last.node_addr) {
             (false, false) => true,
-            // The same inode does not prove that this is the original, because a copy of a whole
-            // disk keeps the inodes.
+            // The directory has the same inode but a new node address. The inode alone does not
+            // prove that this is the original, because a copy of a whole disk keeps the inodes.
             (true, false) => is_other_host || is_other_machine,
             (false, true) => self.has_local_address() && (is_other_host || is_other_machine),
             // The directory and the node address are unchanged. A new host name alone does not
@@ -144,8 +145,8 @@ impl LastStart {
     }
 }
 
-/// Replaces the second half of a cluster id. The first half must stay, because the journal's files
-/// store it.
+/// Replaces the second half of a cluster id with `half`. The first half must not change, because it
+/// is stored in the journal's files.
 fn with_second_half(id: Uuid, half: u64) -> Uuid {
     const VARIANT: u64 = 0b10 << 62;
     Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
@@ -179,16 +180,16 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // While `quorate cluster detach` is unfinished, do not record the directory's location, which
-    // serves to detect copies. No other directory has the new cluster id yet, so this one cannot be
-    // a copy.
+    // The recorded location is used to detect copies of the directory. Record none while `quorate
+    // cluster detach` is unfinished: no other directory has the new cluster id yet, so this one
+    // must not be taken for a copy.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;
     }
     // A failed write only logs a warning, because a node with a full disk must still start. The
-    // next start computes the same record again.
+    // next start computes the same record of the directory's location again.
     if next != last
         && let Err(error) = next.write(&path)
     {
@@ -197,8 +198,8 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     Ok(())
 }
 
-/// Whether the directory is the original, and is still where its node last ran. The caller must
-/// hold the directory's lock.
+/// Whether this data directory is the original rather than a copy, judged by comparing its location
+/// with the one recorded at the node's last start. The caller must hold the directory's lock.
 pub fn is_original(directory: &Path) -> Result<bool, Exit> {
     let last = LastStart::read(directory)?;
     let Some(place) = last.place.filter(|_| last.copy_id.is_none()) else { return Ok(false) };
@@ -296,7 +297,8 @@ mod tests {
         confirm_move(&moved).expect("written");
         assert_eq!(start(&moved, "127.0.0.1:7434"), (Provenance::Original, original));
 
-        // Simulates a crash of `detach` after its first write.
+        // Simulate a crash of `detach`, which turns a copied directory into a cluster of its own,
+        // just after it has recorded the new cluster id.
         let id = with_second_half(original, 5);
         let begun = LastStart { detached_id: Some(id), ..LastStart::default() };
         begun.write(&detached).expect("written");

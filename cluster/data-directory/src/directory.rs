@@ -147,8 +147,8 @@ impl DirectoryLock {
         Ok(directory)
     }
 
-    /// Opens the directory and checks `config` against its identity. A new directory gets its
-    /// identity from `new`.
+    /// Opens the directory, and checks `config` against the cluster and node identity that is
+    /// stored in it. If the directory is new, `new` is called to create the identity.
     pub fn open(
         self,
         config: &ClusterConfig,
@@ -305,7 +305,8 @@ pub fn removed_message(path: &Path, node: u32) -> String {
     )
 }
 
-/// The role and storage shard of a directory's node; `None` if the directory has no identity.
+/// The role of the node that uses the data directory, and the part of the rows that it is
+/// configured to store. `None` if the directory has no identity.
 pub fn role(path: &Path) -> Option<(Role, StorageShard)> {
     read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
 }
@@ -351,7 +352,8 @@ impl DataDirectory {
 
 impl Drop for DataDirectory {
     fn drop(&mut self) {
-        // Best effort: readers ignore the file while the directory is unlocked.
+        // A failure to remove the file is harmless, because commands ignore `running.json` while
+        // the directory is unlocked.
         let _ = std::fs::remove_file(self.file("running.json"));
     }
 }

@@ -1,14 +1,16 @@
 //! Tracks free space on the data directory's disk, so that commits are rejected before any
-//! component runs out.
+//! component runs out of space.
 //!
 //! Storage needs room for flushes and compactions, and an engine that hits a full disk has to be
-//! reopened. So commits fail (53100) while twice storage's own reserve is still free. Reads
-//! continue, and commits resume when there is space again.
+//! reopened. So commits start to fail (SQLSTATE 53100) early, when the free space falls to twice
+//! the amount that storage reserves for itself. Reads continue, and commits resume when there is
+//! space again.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The minimum interval between two `statvfs` calls for small transactions.
+/// The minimum interval between two measurements of the free disk space with `statvfs`. A large
+/// transaction always causes a new measurement.
 const REFRESH_MS: u64 = 20;
 /// How many bytes of free space are required per byte of a transaction. Each byte is written to the
 /// journal and to the storage engine's log, and again by flushes and compactions.
@@ -20,7 +22,8 @@ pub struct DiskUsage {
     pub reserve_bytes: u64,
 }
 
-/// The free space of one file system.
+/// Monitors the free space of one file system, and refuses transactions when it falls below a
+/// reserve.
 pub struct SpaceGuard {
     path: PathBuf,
     reserve_bytes: u64,
@@ -46,7 +49,8 @@ impl SpaceGuard {
         let large = bytes > self.reserve_bytes / 64;
         if large || now_ms >= refreshed_at.saturating_add(REFRESH_MS) {
             self.refreshed_at_ms.store(now_ms, Ordering::Relaxed);
-            // If `statvfs` fails, the writes themselves will report the error.
+            // If `statvfs` fails, keep the last known free space. A real disk problem will make the
+            // writes fail anyway.
             if let Ok(disk) = rustix::fs::statvfs(&self.path) {
                 let free = disk.f_bavail.saturating_mul(disk.f_frsize);
                 self.free_bytes.store(free, Ordering::Relaxed);
@@ -58,7 +62,7 @@ impl SpaceGuard {
         admitted
     }
 
-    /// Whether less than twice the reserve is free.
+    /// Whether the free space is less than twice the reserve below which commits are refused.
     pub fn is_low(&self) -> bool {
         self.usage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
     }

@@ -80,8 +80,9 @@ pub struct Initializer<'a> {
 }
 
 impl Initializer<'_> {
-    /// Checks a `quorate init` that ran before this start against the `--join` addresses. If one of
-    /// them already belongs to a cluster or is creating one, undoes the `init` and fails.
+    /// Checks that it is safe to create the cluster that an earlier `quorate init` prepared in this
+    /// directory. If a node at one of the `--join` addresses already belongs to a cluster or is
+    /// creating one, undoes the `init` and fails.
     pub async fn confirm(&self) -> Result<(), Exit> {
         let Some(member) = self.find_member(Absent::NotStartedYet).await? else { return Ok(()) };
         self.lock.undo_init()?;
@@ -161,9 +162,9 @@ impl Initializer<'_> {
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
-                // With both `--init` and `quorate init`, two calls of this function run
-                // concurrently. If the other call has withdrawn this node's published claim to
-                // create the cluster, probe the peers again.
+                // Another task has withdrawn this node's announcement that it is about to create
+                // the cluster, so probe the peers again. This can happen with both `--init` and
+                // `quorate init`, because two calls of this function then run concurrently.
                 Decision::Create if !self.transport.claim.is(claim) => {}
                 Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);

@@ -50,7 +50,8 @@ pub struct Origin {
     pub first_start: Option<FirstStart>,
 }
 
-/// Options of a restore that need a running node.
+/// The options of `quorate restore` that cannot be applied offline, and so are applied when the
+/// restored node first starts.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct FirstStart {
     pub reset_admin_password: bool,
@@ -67,8 +68,8 @@ impl Origin {
     }
 }
 
-/// For a clone, layers the local engine over its base image in the archive. Returns any other
-/// engine unchanged.
+/// If the data directory belongs to a clone, returns an engine that shows the changes in `local` on
+/// top of the archived rows that the clone is based on. Otherwise returns `local` unchanged.
 pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn KvEngine>, Exit> {
     let Some(pin) = storage::engine::overlay::base_name(&*local).map_err(archive::Error::from)?
     else {

@@ -44,7 +44,7 @@ const TAILS: &str = "recovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A recovery that the operator has confirmed.
+/// The operator's confirmed command to recover the cluster without the `lost` nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub lost: BTreeSet<u32>,
@@ -54,8 +54,8 @@ pub struct Order {
 }
 
 impl Order {
-    /// Whether both orders describe the same recovery. Node ids are never reused, so the set of
-    /// lost nodes identifies it.
+    /// Whether two operator commands describe the same quorum recovery. Node ids are never reused,
+    /// so the set of lost nodes identifies a recovery.
     fn is_same(&self, other: &Order) -> bool {
         (&self.lost, self.keep_later_commits) == (&other.lost, other.keep_later_commits)
     }
@@ -104,7 +104,7 @@ enum OrderResponse {
 /// This node's part in recovering from the loss of a majority of voters. It receives the recovery
 /// command (`Order`) from the operator or from another surviving node.
 pub struct Recovery {
-    /// The latest recovery of this node, as it is stored.
+    /// The stored record of the latest quorum recovery in which this node took part, if any.
     record: Mutex<Option<Record>>,
     order: watch::Sender<Option<Order>>,
 }
@@ -179,7 +179,8 @@ fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Ex
 }
 
 impl Recovery {
-    /// Finishes the recovery that this node has begun, if any. Must run before the journals open.
+    /// Finishes the quorum recovery (continuing after the permanent loss of a majority) that this
+    /// node began before it restarted, if any. Must run before the journals open.
     pub async fn resume(
         directory: &mut DataDirectory,
         network: &Network,
@@ -206,8 +207,8 @@ impl Recovery {
         recovery.store(&directory.path, &record)?;
         let lost = &record.order.lost;
         crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // Update the in-memory identity separately. In a copied directory it has another cluster id
-        // than the stored one.
+        // Apply the same change to the identity in memory, instead of replacing it with the stored
+        // identity: in a copied data directory, the two have different cluster ids.
         directory.identity.lost_nodes.extend(lost);
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());
@@ -285,19 +286,22 @@ impl Recovery {
         }
     }
 
-    /// Starts the recovery that `order` describes. Repeating the same order has no effect.
+    /// Starts the quorum recovery that `order`, the operator's command, describes. Repeating the
+    /// same command has no effect.
     pub fn begin(&self, order: Order) -> Result<(), String> {
         self.answer(order).map(drop)
     }
 
-    /// Completes when this node has received the command to begin a recovery, and so must [`stop`].
+    /// Waits until this node receives the operator's command to begin a quorum recovery. The caller
+    /// must then call [`stop`].
     pub async fn ordered(&self) -> Order {
         let mut orders = self.order.subscribe();
         let order = orders.wait_for(Option::is_some).await.ok().and_then(|order| order.clone());
         order.expect("the sender lives in self")
     }
 
-    /// Commits the removal of the lost nodes, once the node can commit.
+    /// The last step of a quorum recovery: removes the lost nodes from the membership table, as
+    /// soon as this node is able to commit again.
     pub async fn complete(&self, directory: &DataDirectory, member: &Member) -> Result<(), Exit> {
         let record = self.record.lock().clone();
         let Some(mut record) = record.filter(|one| one.progress == Progress::Edited) else {

@@ -1,18 +1,20 @@
 //! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
 //!
-//! 1. A peer confirms that the cluster can do without the node ([`membership::replacement`]).
-//!    Otherwise nothing changes.
-//! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it
+//! 1. A peer confirms that the cluster can do without the node's data
+//!    ([`membership::replacement`]). Without that confirmation nothing changes.
+//! 2. The node writes `rejoin.json`, marks its id as removed so that it never votes under that id
 //!    again, and restarts.
-//! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A
-//!    crash repeats this step.
+//! 3. At startup the node moves its old files to `damaged/`, and joins through the peers listed in
+//!    `rejoin.json`. After a crash this step is repeated.
 //!
 //! With `--ca-dir` or `--insecure` the new id is the next unused one. A node that cannot issue
-//! itself a certificate keeps the one that it has, and gets a [successor id](protocol::node_id).
+//! itself a certificate keeps the one that it has, and gets an id derived from its old one (a
+//! [successor id](protocol::node_id)).
 //!
-//! A first node that was wiped and has no `--join` cannot know its cluster, and creates another.
-//! Its peers notice that and claim the address, and it takes steps 2 and 3 if it has only just
-//! started and no client has written to it.
+//! If a cluster's first node is wiped and started without `--join`, it cannot know its cluster and
+//! creates a new one. Its former peers notice that, and tell it that its address belongs to their
+//! cluster. The node then takes steps 2 and 3, provided that it has only just started and no client
+//! has written to it.
 
 mod monitor;
 
@@ -37,16 +39,16 @@ use crate::{ADDRESS_CACHE, DataDirectory, recovery};
 
 const FILE: &str = "rejoin.json";
 const DAMAGED: &str = "damaged";
-/// The files that a rejoining node moves aside, because they belong to its old node id.
-/// Certificates, passwords and access rules stay in place.
+/// The files that a node moves aside before it rejoins the cluster under a new id, because they
+/// belong to its old id. Certificates, passwords and access rules stay in place.
 const SET_ASIDE: [&str; 6] =
     ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
 /// How long a node that cannot run on its data keeps asking its peers for permission to rejoin. The
 /// peers may be electing a leader, or starting too.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A node rejoins automatically at most this often per hour. A disk that keeps damaging files needs
-/// an operator.
+/// The maximum number of times per hour that a node automatically discards its data and rejoins the
+/// cluster. A disk that keeps damaging files needs an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
 
 /// The contents of `rejoin.json`.
@@ -73,9 +75,10 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 }
 
 impl Rejoin {
-    /// Returns the unfinished rejoin recorded in the directory, if any, and whether the directory
-    /// still has its old node id. If it has, the old files are moved to `damaged/`. The caller must
-    /// hold the directory's lock.
+    /// Continues a rejoin (discarding the node's data and joining under a new id) after a restart.
+    /// Returns the unfinished rejoin that is recorded in the directory, if any, and whether the
+    /// directory still has its old node id. In that case, the old files are moved to `damaged/`.
+    /// The caller must hold the directory's lock.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
@@ -138,8 +141,9 @@ pub struct RejoinOptions<'a> {
     pub has_fixed_certificate: bool,
 }
 
-/// Returns the local reason, if any, why this node could not rejoin its cluster under a new id even
-/// if its peers allowed it. `nodes` are the last known members.
+/// Checks this node's own options and data directory for anything that prevents it from discarding
+/// its data and rejoining its cluster under a new id. Returns the reason, if there is one. `nodes`
+/// are the last known members.
 fn obstacle(
     options: RejoinOptions<'_>,
     directory: &DataDirectory,
@@ -197,8 +201,9 @@ impl Candidate<'_> {
         Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
     }
 
-    /// Handles a node that cannot run. If a peer agrees that it may discard its data, returns the
-    /// `Exit` that restarts the node to rejoin. Otherwise returns `exit` unchanged.
+    /// Handles a node that cannot run on its data, by trying to rejoin the cluster as a new, empty
+    /// node. If a peer agrees that this node may discard its data, returns the `Exit` that restarts
+    /// the process to rejoin. Otherwise returns `exit` unchanged.
     pub async fn replace(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         if self.peers().next().is_none() {
             return exit;

@@ -58,7 +58,7 @@ impl MembershipChanges {
         loop {
             self.wait_for(self.context.clock.now().latest).await?;
             // Use storage's watermark as the snapshot, not the clock. A new shard leader refuses
-            // snapshots below its floor, which may be ahead of the clock.
+            // snapshots below its floor, and that floor may be ahead of the clock.
             let tau_start = storage.watermark();
             let snapshot = view::read(storage.as_ref(), tau_start).map_err(unavailable)?;
             let (writes, result) = decide(&snapshot)?;
@@ -149,9 +149,11 @@ impl MembershipChanges {
         .await
     }
 
-    /// Updates this node's row. A joining node becomes a member; any other state is kept.
+    /// Updates this node's row in the membership table. A joining node becomes a member; any other
+    /// state is kept.
     ///
-    /// The end of a join also decommissions the nodes that this one replaces, and returns them.
+    /// When this completes a join, it also decommissions the earlier nodes that had this node's
+    /// address, and returns their ids.
     pub(crate) async fn register(&self, own: &NodeRecord) -> Result<Vec<u32>, ChangeError> {
         let answers = |node: u32| self.context.heartbeats.last_response(node).is_some();
         self.transact(|snapshot| {

@@ -132,8 +132,8 @@ impl ClockSync {
         self.journals.get_or_init(|| journals);
     }
 
-    /// The voters of the first journal. No transaction begins without a majority of them, so
-    /// requiring that majority for the clock costs no availability.
+    /// The voters of journal 0, a majority of which must answer clock probes. No transaction can
+    /// begin without a majority of these voters anyway, so this requirement costs no availability.
     fn voters(&self) -> Vec<u32> {
         let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
         let members =
@@ -170,9 +170,9 @@ impl ClockSync {
         let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
         let voters = self.voters();
         self.with_estimator(|estimator| {
-            // Read the clock before recalibrating it. Peers rely on the upper bound (`latest`) that
-            // this node has reported, and a read records that bound, so that the new calibration
-            // cannot lower it.
+            // Read the clock before recalibrating it, for the side effect: a read records the
+            // clock's current upper bound (`latest`), so that the new calibration cannot lower it.
+            // Peers rely on the upper bound that this node has reported.
             self.clock.now();
             self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
         });
@@ -189,8 +189,9 @@ impl ClockSync {
             Err(error) if is_missing(&error) => {
                 let legacy =
                     self.probe_legacy(Route { service: ServiceId::Heartbeat, ..route }).await?;
-                // A current binary also lacks the clock service briefly while it starts. Ask again
-                // before treating the peer as an old binary.
+                // The peer lacks the clock service, which suggests an old binary. But a current
+                // binary also lacks it briefly while it starts, so ask again before treating the
+                // peer as old.
                 ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
             }
             Err(_) => None,
@@ -203,8 +204,9 @@ impl ClockSync {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // This heartbeat lacks the peer's hardware time counter. Derive the counter by assuming
-        // that the peer's wall clock equals this node's, which is exact if both run on the same
+        // The heartbeat of an older binary lacks the reading of the peer's hardware time counter.
+        // Derive that reading from the peer's time, by assuming that the peer's wall clock has the
+        // same offset from its counter as this node's. This is exact if both nodes run on the same
         // machine.
         let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
         let record = self.membership.get(u32::try_from(route.node).ok()?)?;

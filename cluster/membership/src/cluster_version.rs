@@ -32,11 +32,12 @@ use crate::{ChangeError, Identity, wire};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The default delay before finalization in a cluster. It is short because the rolling upgrade has
-/// already exercised the new binary.
+/// How long a multi-node cluster waits by default before it activates a new cluster version. The
+/// delay is short, because the rolling upgrade has already exercised the new binary.
 const CLUSTER_DELAY: Duration = Duration::from_secs(60);
-/// The default delay before finalization on a single node. It is long, because this is the
-/// operator's only chance to test the new binary while a rollback is still possible.
+/// How long a single-node cluster waits by default before it activates the cluster version of an
+/// upgraded binary. The delay is long, because it is the operator's only chance to test the new
+/// binary while a rollback is still possible.
 const LONE_NODE_DELAY: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -46,8 +47,8 @@ pub enum Request {
     Activate(ClusterVersion),
 }
 
-/// A node's supported, prepared and active cluster versions. It is the answer to every cluster
-/// version request.
+/// One node's answer to any request about cluster versions: the newest version that its binary
+/// supports, the version that it has prepared to activate, and its active version.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
     supported: ClusterVersion,
@@ -67,11 +68,12 @@ pub struct VersionStatus {
     pub active: ClusterVersion,
     /// The newest cluster version that this node's binary supports.
     pub supported: ClusterVersion,
-    /// Why `supported` is not active yet.
+    /// The reason why the cluster has not yet been upgraded to the cluster version `supported`.
     pub pending: Option<String>,
 }
 
-/// Tracks this node's cluster version and coordinates finalization.
+/// Tracks this node's cluster version, and coordinates finalization: the activation of a newer
+/// cluster version once every node's binary supports it.
 pub struct Versions {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
@@ -94,8 +96,8 @@ fn all_support(answers: &Answers) -> Result<Vec<(u32, NodeVersion)>, String> {
     answers.iter().map(check).collect()
 }
 
-/// How long all nodes must stay ready before automatic finalization, or the reason that prevents
-/// it.
+/// Returns how long all nodes must stay ready before the latest cluster version is activated
+/// automatically, or the reason why it cannot be activated.
 fn required_delay(answers: &Answers) -> Result<Duration, String> {
     let nodes = all_support(answers)?;
     if nodes.iter().any(|(_, version)| version.prepared >= ClusterVersion::LATEST) {
@@ -130,8 +132,8 @@ impl Versions {
         VersionStatus { active, supported, pending }
     }
 
-    /// The cluster version that this node has been prepared for. A binary must support it to join
-    /// the cluster.
+    /// The cluster version that this node has durably prepared for, in the first phase of
+    /// activating a version. A joining node's binary must support it.
     pub fn prepared(&self) -> ClusterVersion {
         self.stored.lock().prepared_version()
     }
@@ -269,7 +271,8 @@ impl Versions {
     }
 }
 
-/// Serves other nodes' version requests.
+/// The RPC service through which other nodes query, prepare and activate this node's cluster
+/// version.
 pub struct VersionService(pub Arc<Versions>);
 
 impl Service for VersionService {
@@ -288,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn automatic_finalization_needs_every_node_and_takes_the_longest_delay() {
+    fn automatic_cluster_version_upgrade_needs_every_node_and_uses_the_longest_delay() {
         let (old, new) = (ClusterVersion::OLDEST, ClusterVersion::LATEST);
         let ready = NodeVersion {
             supported: new,

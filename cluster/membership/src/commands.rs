@@ -18,7 +18,8 @@ use crate::fault_tolerance::minimum_replicas;
 use crate::view::MembershipSnapshot;
 use crate::{ChangeError, NodeRecord, NodeState};
 
-/// Allowed voter counts. The only useful even count is six, over three zones.
+/// The allowed numbers of voters per journal. Six is the only even number, and is meant for two
+/// voters in each of three zones.
 const REPLICAS: [u32; 3] = [3, 5, 6];
 
 /// An operator's request; the JSON body of `POST /api/v1/cluster`.

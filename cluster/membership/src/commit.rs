@@ -1,5 +1,5 @@
-//! The node's commit path: admission checks, batching, submission to the adjudicators, and in-doubt
-//! resolution.
+//! The node's commit path: admission checks, batching, submission to the adjudicators, and the
+//! resolution of unknown outcomes.
 //!
 //! If an adjudicator fails before it answers, the outcome is recovered from its successor and from
 //! what storage has applied. A client is told "unknown" only when that times out or the node has
@@ -39,7 +39,8 @@ const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
 const ISOLATION_POLL: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists all ids under which the caller may have submitted one transaction.
+/// A function that, given a transaction's id, lists the ids of all commit attempts that the query
+/// processor may have submitted for that transaction.
 pub type AttemptIds = fn(TransactionId) -> Vec<TransactionId>;
 
 #[derive(Clone)]
@@ -84,7 +85,9 @@ impl CommitService {
         outcome
     }
 
-    /// Resolves an in-doubt commit, or delays a refusal until a retry can succeed.
+    /// Handles a commit that did not succeed. If its outcome is unknown, tries to find it out. If
+    /// it was refused as too old, delays the refusal until a retry can get a snapshot that is new
+    /// enough.
     async fn after_failure(&self, outcome: Outcome, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let Context { hooks, storage, .. } = &*self.context;
         match (outcome, in_doubt) {
@@ -105,7 +108,8 @@ impl CommitService {
     }
 }
 
-/// The commit timestamp, if the transaction committed by `up_to`. The outer `None` means that
+/// Waits until storage has applied all commits up to `up_to`, then returns the commit timestamp of
+/// transaction `id`, or `Some(None)` if storage has no such commit. The outer `None` means that
 /// storage cannot tell.
 async fn delivered(
     storage: Arc<Storage>,
@@ -134,7 +138,8 @@ async fn poll_outcome(
     tokio::time::timeout(RESOLVE_TIMEOUT, poll).await.ok()
 }
 
-/// Resolves when this node reaches no majority of voters and its watermark has stalled.
+/// Waits until this node is cut off from the cluster: it cannot reach a majority of the voters, and
+/// its watermark has stopped advancing.
 async fn isolated(context: &Context) {
     let Context { storage, clock, .. } = context;
     loop {

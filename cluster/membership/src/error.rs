@@ -18,7 +18,8 @@ pub enum NodeError {
     /// The clocks of other nodes contradict the bound that was declared with `--max-clock-offset`.
     #[error("{0}")]
     Clock(String),
-    /// The process must restart to continue a [resync](crate::resync).
+    /// The process must restart to continue a [resync](crate::resync), which replaces this node's
+    /// rows with a copy from another node.
     #[error("{0}")]
     Restart(String),
     /// Peers reject this node. It must never start again.

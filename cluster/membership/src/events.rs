@@ -69,8 +69,9 @@ pub struct Change {
 }
 
 impl State {
-    /// Forgets the recorded state of the journals if the recorded Raft term is above `term`, the
-    /// current term of journal 0. A term goes back only if a recovery has replaced the journals.
+    /// Discards the last recorded state of the journals if a quorum recovery has replaced them.
+    /// `term` is the current Raft term of journal 0. Only such a recovery can make it lower than
+    /// the term that was recorded.
     pub fn adopt_new_journals(&mut self, term: u64) {
         if self.observed.0 > term {
             self.observed = (0, 0);
@@ -108,8 +109,10 @@ impl State {
         let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
-        // The ids of rejoined nodes (successor ids) are not assigned in ascending order, so they
-        // must not advance `next_node`. Only `nodes` tracks them.
+        // Detect a new node by its id being at least `next_node`. That does not work for an id that
+        // a rejoined node derives from its old one (a successor id), because such ids are not
+        // assigned in ascending order. They must not advance `next_node`, and are tracked only in
+        // `nodes`.
         let is_new = id >= self.next_node && !protocol::node_id::is_successor(id);
         if is_new {
             self.next_node = id.saturating_add(1);
@@ -232,8 +235,8 @@ mod tests {
         }
     }
 
-    /// Advances the state and returns the kinds of events. Also checks that repeating the
-    /// observation changes nothing.
+    /// Test helper that applies `observation` to `state` and returns the kinds of the resulting
+    /// events. Also checks that repeating the observation changes nothing.
     fn kinds(state: &mut State, observation: &Observation) -> Vec<&'static str> {
         let time = state.observed.1 + 1;
         let changes = state.advance(time, observation);

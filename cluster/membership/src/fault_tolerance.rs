@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::NodeRecord;
 
-/// The further node failures that the cluster survives, in addition to the nodes that are
+/// How many more node failures the cluster can survive, in addition to the nodes that are
 /// unreachable now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FaultTolerance {
@@ -13,7 +13,7 @@ pub struct FaultTolerance {
     pub max_node_failures_without_losing_data: usize,
 }
 
-/// The replica count of the least replicated storage shard.
+/// The smallest number of nodes that store any one part of the rows.
 pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
     let copies = |start| {
         nodes

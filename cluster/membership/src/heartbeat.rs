@@ -75,7 +75,8 @@ pub struct HeartbeatResponse {
     /// Whether the responding node's disk is stalled, or that node still lacks a commit that this
     /// node had applied one heartbeat round earlier.
     pub is_lagging: bool,
-    /// `None` if the node runs an older release, which does not send these fields.
+    /// The responding node's disk health, its watermark, and its view of this node's membership
+    /// state. `None` if it runs an older release, which does not send them.
     pub(crate) progress: Option<Progress>,
 }
 
@@ -125,8 +126,8 @@ impl Heartbeats {
         })
     }
 
-    /// Counts a commit on tables without a home region. Heartbeats report the count, so that
-    /// leaders can move to the region with the most commits.
+    /// Counts a commit to tables that are not assigned to a home region. Heartbeats report the
+    /// count, so that leaders can move to the region with the most commits.
     pub fn count_commit(&self) {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }
@@ -151,9 +152,10 @@ impl Heartbeats {
         Some(self.last_response(node)?.progress?.disk.health)
     }
 
-    /// Whether leadership may be moved to a peer: it has answered in the last round, is neither
-    /// starting nor stopping, and has not had a sick disk lately. Raft cannot cancel a transfer, so
-    /// a failed one costs an election and the row locks.
+    /// Whether leadership may be moved to the peer `node`. It must have answered the last
+    /// heartbeat, must be neither starting nor stopping, and must not have had a full, stalled or
+    /// slow disk lately. The check matters because Raft cannot cancel a transfer, so a failed one
+    /// causes an election and loses the row locks.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
         let is_willing = |progress: Progress| !progress.disk.is_on_probation;
         self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))

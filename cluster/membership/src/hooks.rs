@@ -19,9 +19,11 @@ pub enum Event {
 /// A deliberate bug, to show that the checkers catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// A witness does not store its journal positions when it discards a transaction.
+    /// Injected bug: when a witness, which stores no rows, skips a transaction, it does not store
+    /// the journal positions that it has reached.
     WitnessSkipsPositions,
-    /// A silent voter is removed in one change, and its replacement added in the next.
+    /// Injected bug: an unresponsive voter is removed in one configuration change and its
+    /// replacement added in the next, instead of swapping them in one change.
     RemoveVoterFirst,
 }
 
@@ -40,7 +42,8 @@ pub trait Hooks: Send + Sync {
         crossbar
     }
 
-    /// The crossbar's source of closed timestamps.
+    /// Returns the object that the crossbar calls to have timestamps closed. By default this is
+    /// `adjudicators` itself; a test can wrap it.
     fn closed_timestamps(
         &self,
         adjudicators: Arc<dyn TimestampCloser>,

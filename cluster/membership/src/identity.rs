@@ -14,8 +14,9 @@ use crate::Role;
 /// The data directory's format number at cluster version 1. From cluster version 2 on, the format
 /// number is this constant plus the version.
 pub const FORMAT: u32 = 3;
-/// The format number at cluster version 1 for a cluster with home regions. It keeps out binaries
-/// that do not support home regions, which would look for rows in the wrong journals.
+/// The data directory's format number at cluster version 1, if the cluster has home regions
+/// (regions with a shard of their own). Binaries that do not support home regions refuse this
+/// number. They would otherwise look for rows in the wrong journals.
 pub const FORMAT_WITH_HOMES: u32 = 4;
 pub const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 
@@ -26,9 +27,11 @@ pub struct Identity {
     pub format: u32,
     pub cluster_id: Uuid,
     pub node_id: u32,
-    /// The number of adjudicator shards and journals, without those of home regions.
+    /// The number of adjudicator shards, each with its journal. The additional shard of each region
+    /// in `home_regions` is not counted.
     pub adjudicators: u32,
-    /// The names of the home regions. Each has one shard of its own, in addition to `adjudicators`.
+    /// The names of the home regions. A home region has a shard of its own, whose leader is placed
+    /// in that region. These shards are not counted in `adjudicators`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub home_regions: Vec<String>,
     /// Whether the cluster uses TLS and passwords.
@@ -50,7 +53,8 @@ pub struct Identity {
     /// Whether an operator has turned off the automatic finalization of a new cluster version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hold_version: bool,
-    /// On the first node of a cluster that was created as a standby: the id of its global database.
+    /// The id of the global database (a primary and its standbys) that this cluster was created to
+    /// join as a standby. Set only on the cluster's first node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_of: Option<Uuid>,
     /// The nodes that a quorum recovery has declared lost. They count as decommissioned even before
@@ -67,7 +71,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 
 pub enum JoinProgress {
-    /// The node has an id. Its storage snapshot may be incomplete.
+    /// The cluster has assigned the node an id, but the node may not have finished copying its
+    /// initial rows.
     #[serde(rename = "halfway")]
     Admitted,
     #[serde(rename = "wholly")]
@@ -113,12 +118,14 @@ impl Identity {
         identity
     }
 
-    /// The version that a binary must support to open the directory.
+    /// The cluster version that this node has prepared for, as encoded in `format`. A binary must
+    /// support this version to open the data directory.
     pub fn prepared_version(&self) -> ClusterVersion {
         ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
     }
 
-    /// Raises the format, so that binaries that do not support `version` reject the directory.
+    /// Prepares for the cluster version `version` by raising the data directory's format number, so
+    /// that binaries that do not support that version reject the directory.
     pub fn prepare(&mut self, version: ClusterVersion) {
         if version > self.prepared_version() {
             self.format = FORMAT + version.0;

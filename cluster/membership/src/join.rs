@@ -35,8 +35,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SNAPSHOT_ATTEMPTS: usize = 10;
 
-/// The id in the certificate of a node that asks the cluster to assign it one. No member can have
-/// it.
+/// The placeholder node id in the certificate of a joining node that asks the cluster to assign it
+/// an id. No member can have this id.
 pub const UNASSIGNED_NODE: u64 = 1 << 32;
 
 /// The transport settings of a node that does not belong to a cluster yet.
@@ -118,7 +118,8 @@ impl Admission {
         Admission { identity, nodes: response.nodes, sources }
     }
 
-    /// The identity to store before [`Admission::fetch_snapshot`].
+    /// The identity that the cluster has assigned to the joining node. The node must store it
+    /// before it calls [`Admission::fetch_snapshot`].
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -158,8 +159,8 @@ impl Admission {
     }
 }
 
-/// The nodes that have the new node's rows: first the member that admitted it, then those in its
-/// region.
+/// The nodes from which the joining node `new` can copy its rows, in order of preference: first the
+/// `member` that admitted it, then the nodes in its own region.
 fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec<u64> {
     let mut sources: Vec<_> =
         nodes.iter().filter(|one| one.can_seed(new.role, new.share)).collect();

@@ -81,7 +81,8 @@ pub struct MemberConfig {
     /// The address at which peers reach this node.
     pub node_addr: String,
     pub clock: ClockSource,
-    /// The options for storage. Their storage shard is ignored; the one in `identity` is used.
+    /// The options for storage. The option that says which part of the rows this node stores is
+    /// ignored, and taken from `identity` instead.
     pub storage: StorageOptions,
     /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
@@ -281,8 +282,9 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
-        // Wait until the replaced node is no longer a Raft voter. An operator who replaces disks
-        // one by one proceeds to the next as soon as this node is ready.
+        // Delay this node's readiness until the node that it replaces is no longer a Raft voter. An
+        // operator who replaces disks one by one proceeds to the next as soon as this node is
+        // ready.
         let begun = tokio::time::Instant::now();
         for node in replaced {
             tracing::warn!(node, "decommissioning the node that had this address before");
@@ -294,12 +296,12 @@ impl Member {
         Ok(())
     }
 
-    /// Completes this node's decommissioning once it no longer votes. Returns whether the node has
-    /// left.
+    /// Completes this node's decommissioning once it no longer votes, by committing its own
+    /// removal. Returns whether the node has left.
     ///
-    /// Peers reject a node as soon as they apply its removal, so it may never see that commit and a
-    /// timeout counts as success. If the commit was lost, the placement reconciler removes the node
-    /// once it has stopped.
+    /// Peers reject a node as soon as they apply its removal, so the node may never learn that the
+    /// removal has committed. A timeout therefore counts as success. If the removal did not commit,
+    /// the placement reconciler removes the node once it has stopped.
     pub async fn try_leave(&self) -> bool {
         let (node, state) = (self.membership().node_id(), self.membership().own_state());
         if state != NodeState::Leaving || !self.context.is_non_voter(node) {
@@ -359,7 +361,7 @@ impl Member {
     /// Transfers leaderships, stops the roles and flushes storage.
     pub async fn shutdown(&self) {
         self.heartbeats().set_in_service(false);
-        // On timeout the peers hold an election instead.
+        // If the leader transfers time out, shut down anyway; the peers then hold an election.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_leaderships()).await;
         self.journals().shutdown().await;
         self.network.close();

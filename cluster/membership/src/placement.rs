@@ -42,7 +42,8 @@ pub struct Placement<'a> {
     /// All rows of the membership table, including removed nodes.
     pub nodes: &'a [NodeRecord],
     pub settings: &'a ClusterSettings,
-    /// The journal's home region, or else the region that most commits come from.
+    /// The region from which this journal should be led: its home region if it has one, or else the
+    /// region that most commits come from.
     pub home: Option<&'a str>,
     /// Whether a node may be made leader. False if it is unresponsive, starting or stopping, or if
     /// its disk has recently been full, stalled or slow.
@@ -51,7 +52,7 @@ pub struct Placement<'a> {
     pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),
 }
 
-/// The next change that a journal needs.
+/// The next change that a journal's Raft group needs in its members or its leader.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Done,
@@ -115,7 +116,7 @@ impl Placement<'_> {
         wanted_voters(self.nodes, self.settings.journal_replicas as usize)
     }
 
-    /// The desired voters.
+    /// Chooses the nodes that should be the journal's voters.
     fn voters(&self) -> BTreeSet<u64> {
         let leaves = |one: &NodeRecord| one.state == NodeState::Leaving;
         let can = |one: &&NodeRecord| self.is_eligible(one) || leaves(one) && self.votes(one.node);
@@ -177,7 +178,8 @@ impl Placement<'_> {
         is_other_voter && is_caught_up && u32::try_from(member.node).is_ok_and(is_well)
     }
 
-    /// A caught-up voter that ranks better as leader than this node.
+    /// Finds a caught-up voter that the placement rules prefer to this node as the journal's
+    /// leader.
     fn successor(&self) -> Option<u64> {
         let own = self.leader_rank(self.own).unwrap_or(usize::MAX);
         let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
@@ -253,7 +255,8 @@ mod tests {
         GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false }
     }
 
-    /// All nodes are caught up, and the given ones vote.
+    /// Builds the status of a Raft group in which all `nodes` are caught up and those in `voting`
+    /// are voters.
     fn all_caught_up(nodes: &[NodeRecord], voting: &[u64]) -> GroupStatus {
         let member = |record: &NodeRecord| {
             let node = u64::from(record.node);
@@ -350,7 +353,8 @@ mod tests {
         assert_eq!(step(&voted, &nodes, &plain), Step::RemoveLearner(3));
         let left = status(&[(1, true, None), (2, true, Some(0)), (4, true, Some(0))]);
         assert_eq!(step(&left, &nodes, &plain), Step::Done);
-        // The replacement has not caught up, or its lag is unknown after a crash.
+        // Node 3 is leaving, but keeps its vote while its replacement lags too far or has an
+        // unknown lag, as after a crash.
         nodes[2].state = NodeState::Leaving;
         let mut early = all_caught_up(&nodes, &[1, 2, 3]);
         for lag in [Some(MAX_LAG_TO_VOTE + 1), None] {
@@ -362,7 +366,8 @@ mod tests {
             );
         }
         nodes[2] = NodeRecord::gone(3);
-        // A forced removal without a replacement leaves one voter rather than two.
+        // If one of three voters is removed by force and no node can replace it, the journal is
+        // reduced to one voter rather than two.
         let two = [nodes[0].clone(), nodes[1].clone(), NodeRecord::gone(3)];
         assert_eq!(step(&all_caught_up(&two, &[1, 2, 3]), &two, &plain), vote(&[1]));
     }

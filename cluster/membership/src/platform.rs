@@ -16,9 +16,11 @@ use crate::{FailureSignal, Identity, NodeError};
 pub enum Folder {
     Journal,
     Storage,
-    /// A storage snapshot that a resync is receiving.
+    /// The folder into which a node that has fallen behind the journals downloads a copy of another
+    /// node's storage.
     PartialSnapshot,
-    /// A durable snapshot that replaces storage at the next start.
+    /// The folder of a completely downloaded, durable copy of another node's storage. It replaces
+    /// this node's storage at the next start.
     CompleteSnapshot,
 }
 
@@ -37,7 +39,7 @@ pub trait Platform: Send + Sync {
     /// The file system and path of [`Folder::Journal`].
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf);
 
-    /// Creates an empty engine if the folder does not exist.
+    /// Opens the storage engine in `folder`. Creates an empty engine if the folder does not exist.
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError>;
 
     fn exists(&self, folder: Folder) -> bool;
@@ -57,7 +59,8 @@ pub trait Platform: Send + Sync {
     /// Runs `work` where it may block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Runs the crossbar until it is stopped, and raises its error if it fails.
+    /// Starts running the crossbar's `driver` until it is stopped. If the driver fails, its error
+    /// is reported through `failure`.
     fn start_crossbar(
         &self,
         driver: crossbar::Driver,

@@ -64,8 +64,8 @@ pub(crate) fn has_quorum_in(context: &Context, journal: JournalId) -> bool {
     status.is_ok_and(|status| has_quorum(&status, |node| has_answered(context, node)))
 }
 
-/// Whether a majority of every journal's voters answers, with or without a leader. Dead learners do
-/// not count.
+/// Whether this node gets heartbeat answers from a majority of every journal's voters. It does not
+/// matter whether the journals have leaders, or whether their learners answer.
 pub(crate) fn reaches_majority(context: &Context) -> bool {
     context.journal_ids().all(|journal| {
         let status = context.journals.status(journal);

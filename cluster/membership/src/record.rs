@@ -53,16 +53,19 @@ impl std::str::FromStr for Locality {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Stores all rows, votes, leads and serves SQL.
+    /// The node stores all rows, is a Raft voter, may lead journals, and serves SQL.
     #[default]
     Full,
-    /// Keeps journals and votes; has no rows and serves no SQL.
+    /// The node is a Raft voter and keeps the journals, but stores no user rows and serves no SQL.
     Witness,
-    /// Keeps journals and rows, all or a --share of them; votes and leads; serves no SQL.
+    /// The node keeps the journals and stores all rows, or the part selected by `--share`. It is a
+    /// Raft voter and may lead journals, but serves no SQL.
     Storage,
-    /// Serves SQL, but reads rows from the nearest nodes that store them. Never votes.
+    /// The node serves SQL, but reads rows from the nearest nodes that store them. It is never a
+    /// Raft voter.
     Gateway,
-    /// Stores all rows and serves SQL; never votes. Needs cluster version 2.
+    /// The node stores all rows and serves SQL, but is never a Raft voter. This role needs cluster
+    /// version 2.
     Reader,
 }
 
@@ -90,7 +93,8 @@ impl Role {
         matches!(self, Role::Full | Role::Storage | Role::Reader)
     }
 
-    /// The rows that this role stores, given its `--share`.
+    /// The part of the rows that a node with this role stores, if it was started with `--share` set
+    /// to `share`.
     pub fn rows(self, share: StorageShard) -> StorageShard {
         if self.keeps_rows() { share } else { StorageShard::NONE }
     }
@@ -151,8 +155,8 @@ pub struct NodeRecord {
     pub state: NodeState,
     #[serde(skip)]
     pub tags: Vec<String>,
-    /// The storage shard that was set with `--share`. The rows that the node actually stores also
-    /// depend on its role; see [`NodeRecord::rows`].
+    /// The part of the rows that this node is configured to store, set with `--share`. The rows
+    /// that it actually stores also depend on its role; see [`NodeRecord::rows`].
     #[serde(skip)]
     pub share: StorageShard,
     /// Whether the node was started with `--ephemeral`, so that the cluster removes it when it
@@ -178,7 +182,8 @@ impl NodeRecord {
         self.state.is_established() && self.role.votes()
     }
 
-    /// The rows that this node can serve.
+    /// The part of the rows that this node can serve. It is empty for a node that is still joining
+    /// or has been removed.
     pub fn rows(&self) -> StorageShard {
         match self.state {
             NodeState::Joining | NodeState::Gone => StorageShard::NONE,
@@ -186,7 +191,9 @@ impl NodeRecord {
         }
     }
 
-    /// Whether this node can supply the storage snapshot for a node with that role and shard.
+    /// Whether this node stores everything that another node needs to initialize its storage by
+    /// copying. `role` is the other node's role, and `share` the part of the rows that it is
+    /// configured to store.
     pub fn can_seed(&self, role: Role, share: StorageShard) -> bool {
         let has_storage = !matches!(self.state, NodeState::Joining | NodeState::Gone);
         let has_catalog = self.role != Role::Witness;
@@ -207,7 +214,7 @@ impl NodeRecord {
         bytes
     }
 
-    /// The row as a transaction writes it.
+    /// The write that stores this record in the membership table.
     pub fn write(&self) -> Write {
         let class = Some(ConflictClass::Exclusive);
         Write { key: NodeRecord::key(self.node), value: Some(self.encode().into()), class }

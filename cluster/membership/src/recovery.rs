@@ -1,10 +1,11 @@
-//! Quorum recovery (`quorate cluster recover`): continues after exactly half of the voters are
-//! permanently lost.
+//! Quorum recovery (`quorate cluster recover`): lets the cluster continue after exactly half of the
+//! voters are permanently lost.
 //!
-//! Nothing can commit without a quorum, so the command goes to all survivors directly, in two
-//! phases. Each checks that it cannot reach the lost nodes, then lets its Raft groups treat all
-//! survivors together as a quorum ([`Journals::declare_lost`]). The new leaders make the survivors
-//! the voters, and an ordinary decommission follows.
+//! Nothing can commit without a quorum, so the command is sent to all survivors directly, in two
+//! phases. In the first, each survivor checks that it cannot reach the lost nodes. In the second,
+//! it lets its Raft groups treat all survivors together as a quorum ([`Journals::declare_lost`]).
+//! The new leaders make the survivors the voters, and the lost nodes are then decommissioned in the
+//! ordinary way.
 //!
 //! If more than half are lost, the survivors must edit their logs instead; [`plan`] decides how.
 
@@ -53,7 +54,8 @@ fn run_phase(context: &Context, phase: Phase, lost: &BTreeSet<u64>) -> Result<()
         .map_err(|error| error.to_string())
 }
 
-/// Declares the nodes lost on every survivor. Nothing changes unless all survivors agree first.
+/// Tells every surviving node that the `lost` nodes are permanently gone. First asks all survivors,
+/// and changes nothing unless all of them agree.
 pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), ChangeError> {
     let lost: BTreeSet<u64> = lost.iter().copied().map(u64::from).collect();
     for phase in [Phase::Ask, Phase::Declare] {

@@ -1,8 +1,10 @@
-//! Remote reads: how a gateway chooses a storage replica, and how the replica answers.
+//! Remote reads: how a node that does not store the rows chooses a storage replica, and how the
+//! replica answers.
 //!
-//! Live replicas that do not lag come first, then those in the same zone, the same region, and the
-//! nearest region. Ties are broken at random, so a new replica takes its part of the load as soon
-//! as it has joined. `hedging` asks another replica when the first is late.
+//! Live replicas that do not lag come first. Among them, the order of preference is the same zone,
+//! the same region, and the nearest region. Ties are broken at random, so a new replica takes its
+//! part of the load as soon as it has joined. The `hedging` module also sends a read to a second
+//! replica when the first is late.
 
 mod hedging;
 
@@ -32,15 +34,17 @@ use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 /// The timeout of a remote read. It is longer than a Raft election, which the replica may have to
 /// wait for.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// A replica that failed is tried last for this long.
+/// For this long after a read from a replica has failed, that replica is tried only after all
+/// others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// A replica that was too slow is tried last for this long. If it is still lagging after that, its
-/// heartbeats show it.
+/// For this long after a replica has answered too slowly, it is tried only after all others. If it
+/// is still lagging after that, its heartbeats show it.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
-/// The ranking of the replicas is used for this long.
+/// How long the cached preference order of the replicas is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// A read of at most this many keys counts as short: if its replica is slow, sending it to a second
-/// replica costs about as much as probing the first.
+/// A read of at most this many keys counts as short. If the replica that serves a short read is
+/// slow, the read may be sent to a second replica at once, because that costs about as much as
+/// checking whether the first replica is alive.
 const SHORT_READ_KEYS: usize = 16;
 
 /// The preference for a replica as the target of a read. Lower is better.
@@ -160,8 +164,9 @@ impl RemoteReplicas {
     }
 }
 
-/// Chooses the replicas to which a read of the storage shards `shares` can be sent, excluding the
-/// nodes in `asked`. `holders` lists the replicas, best first.
+/// Chooses other replicas for a read that is late or has failed. `shares` are the parts of the rows
+/// that the read needs, `asked` the nodes that were already tried, and `holders` all replicas, best
+/// first.
 fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
     let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));

@@ -39,8 +39,8 @@ pub(crate) fn predecessors(
     answers: impl Fn(u32) -> bool,
 ) -> Vec<NodeRecord> {
     let is_replaced = |old: &&NodeRecord| {
-        // An old node that still responds is not replaced: it has moved, or has the same address on
-        // another network.
+        // If an old node with the same address still responds, do not replace it: it has either
+        // moved to a new address, or uses the same address on another network.
         let is_displaced =
             old.node != new.node && old.node_addr == new.node_addr && !answers(old.node);
         is_displaced && (new.role.votes() || !old.role.votes())
@@ -53,8 +53,9 @@ pub(crate) fn predecessors(
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
-/// Decides whether `node` may discard its log and rows. If the other nodes can do without them,
-/// returns the writes that drain the node. `voters` holds each journal's set of voters.
+/// Decides whether `node` may discard its copy of the journals and rows, which it may if the other
+/// nodes can do without that copy. If so, returns the writes to the membership table that drain the
+/// node. `voters` holds each journal's set of voters.
 fn release(
     snapshot: &MembershipSnapshot,
     node: u32,
@@ -127,9 +128,9 @@ pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String>
     answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
 }
 
-/// A message which tells the node at `address` that this address belongs to a member of the
-/// sender's cluster, so that the node may have created its own cluster by mistake. It is sent in
-/// place of a join request, as JSON, which older binaries refuse.
+/// A warning to the node at `address` that it may have created a separate cluster by mistake,
+/// because the sender's cluster has a member with that address. It is sent over the same channel as
+/// join requests, but encoded as JSON, so that older binaries refuse it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
     pub address: String,

@@ -1,15 +1,17 @@
-//! Replaces the storage of a member that needs journal entries which the others have trimmed.
+//! Resync: replaces the storage of a member that needs journal entries which the other nodes have
+//! already trimmed.
 //!
-//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying and restarts
-//!    its process.
-//! 2. At startup the log begins after storage ends. The node copies another node's storage to
-//!    `storage.partial`.
-//! 3. If the copy reaches the log, it is renamed to `storage.new`, and the process restarts again.
+//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying entries and
+//!    restarts its process.
+//! 2. At startup the node finds a gap between the last entry that its storage has applied and the
+//!    first entry in its log. It copies another node's storage to `storage.partial`.
+//! 3. If the copy is recent enough to close that gap, it is renamed to `storage.new`, and the
+//!    process restarts again.
 //! 4. At startup `storage.new` replaces `storage`.
 //!
-//! Each step follows from what is on disk, so a crash anywhere repeats it. The log and its votes
-//! are kept, and with them the node's id. The old rows stay until the copy is durable, and are
-//! never served.
+//! Each step is determined by what is on disk, so after a crash the node repeats the interrupted
+//! step. The node keeps its Raft log and votes, and therefore its id. The old rows stay until the
+//! copy is durable, and are never served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,8 +90,9 @@ impl Resync {
         let Identity { node_id, role, share, .. } = self.identity;
         let region = self.membership.get(node_id).unwrap_or_default().locality.region;
         let mut nodes = self.membership.nodes();
-        // Treat joining nodes as possible snapshot sources too: the local membership table is
-        // stale, so they may be members by now. A node that is still joining rejects the request.
+        // Treat nodes that are listed as joining as possible sources of the storage copy too: this
+        // node's membership table is stale, so they may be members by now. A node that is still
+        // joining rejects the request.
         let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
         nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
         nodes.sort_by_key(|one| one.locality.region != region);

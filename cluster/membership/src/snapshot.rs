@@ -1,7 +1,9 @@
-//! Streams a storage snapshot to a node that joins or resyncs. This file is the receiver's side.
+//! Streams a snapshot of one node's storage to a node that joins, or that has fallen too far behind
+//! the journals. This file is the receiver's side.
 //!
-//! Raft snapshots carry no rows, so rows are transferred separately. A *selection* chooses them:
-//! empty for all rows, one byte for the membership table only, or an encoded storage shard.
+//! Raft snapshots carry no rows, so rows are transferred separately. The request contains a
+//! *selection*, a byte string that says which rows to send: it is empty for all rows, one byte long
+//! for the membership table only, or else an encoded `StorageShard`.
 //!
 //! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each
 //! chunk, and the source keeps the snapshot for a while after the stream breaks. The source's first
@@ -65,7 +67,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Durably stores a snapshot of `source`.
+    /// Downloads a snapshot of the storage of node `source` and stores it durably. Resumes the
+    /// download after an interruption.
     pub async fn fetch(&self, source: u64) -> Result<(), FetchError> {
         let (mut position, mut deadline) = (self.position().await, Instant::now() + RESUME_TIMEOUT);
         loop {

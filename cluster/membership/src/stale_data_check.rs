@@ -34,7 +34,8 @@ pub struct Acknowledged {
     pub in_storage: Position,
 }
 
-/// Tells a starting peer what it has acknowledged to this node.
+/// The RPC service that tells a starting peer how much of each journal that peer had earlier
+/// reported as durable. The peer uses the answer to detect that its own data was rolled back.
 pub struct StaleDataService {
     pub shards: ShardMap,
     pub journals: Arc<Journals>,
@@ -53,7 +54,8 @@ impl Service for StaleDataService {
     }
 }
 
-/// Asks the reachable peers what this node has acknowledged to them.
+/// Asks the reachable peers how much of each journal this node has reported to them as durable
+/// before it restarted.
 pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     let asked = membership.peers().into_iter().map(|node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };

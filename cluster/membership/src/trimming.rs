@@ -1,9 +1,10 @@
-//! Raft log compaction: trims each journal to what all of its members have flushed to storage.
+//! Raft log compaction: trims each journal up to the position that all of its members have flushed
+//! to storage.
 //!
-//! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries needs a full
-//! [resync](crate::resync). Each node reports its durable positions to its peers; a member that has
-//! not reported is assumed to need everything. `retention` caps how much is kept for a lagging
-//! member.
+//! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries must copy
+//! another node's storage (a [resync](crate::resync)). Each node reports its durable positions to
+//! its peers; a member that has not reported is assumed to need everything. The `retention` module
+//! limits how much is kept for a lagging member.
 
 pub mod retention;
 
@@ -71,7 +72,8 @@ impl Trimmer {
             .unwrap_or_default()
     }
 
-    /// The position to trim each journal to, in order to meet the size limit.
+    /// For each journal, the position up to which it must be trimmed so that the journals fit their
+    /// size limit. Empty if the limit does not apply.
     fn at_limit(&self) -> Positions {
         // Apply the size limit only from cluster version 2 on. An older binary cannot recover if
         // the entries that it needs are trimmed.
@@ -107,7 +109,9 @@ impl Trimmer {
     }
 }
 
-/// Receives storage's flushes and failures.
+/// The listener that storage notifies when it has flushed to disk or has failed. After a flush, it
+/// reports the durable journal positions to the peers and to the local `Trimmer`, so that the
+/// journals can be trimmed.
 pub struct StorageEvents(pub(crate) Arc<Trimmer>);
 
 impl MaintenanceEvents for StorageEvents {
@@ -139,7 +143,8 @@ impl MaintenanceEvents for StorageEvents {
     }
 }
 
-/// Receives the durable positions of peers.
+/// The RPC service through which peers report the journal positions that are durable in their
+/// storage, which determine how far this node may trim its journals.
 pub(crate) struct TrimService(pub Arc<Trimmer>);
 
 impl Service for TrimService {
@@ -155,8 +160,9 @@ impl Service for TrimService {
     }
 }
 
-/// Stops delivery and starts a resync when a journal skips entries. Storage must never apply
-/// anything after a gap.
+/// A sink between the journals and the crossbar that detects missing entries. If a journal skips
+/// entries, it stops all delivery, because storage must never apply anything after a gap, and
+/// starts a resync, which copies the rows from another node.
 pub(crate) struct GapGuard {
     sink: Arc<dyn JournalSink>,
     failure: FailureSignal,

@@ -28,7 +28,7 @@ use crate::{Platform, wire};
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;
 
-/// An entry of the address cache.
+/// One node's entry in the copy of the membership table that is cached in the data directory.
 #[derive(Serialize, Deserialize)]
 struct CachedNode {
     #[serde(flatten)]
@@ -109,8 +109,8 @@ pub struct Membership {
     platform: Arc<dyn Platform>,
     network: Network,
     nodes: RwLock<BTreeMap<u32, NodeRecord>>,
-    /// The nodes that a recovery declared lost. They count as decommissioned, whatever the table
-    /// says.
+    /// The nodes that a quorum recovery has declared permanently lost. They count as
+    /// decommissioned, whatever the membership table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
     /// This node's state as its peers report it in heartbeats. Set while a full or stalled disk
@@ -123,7 +123,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Starts from the stored table, plus cached nodes that storage does not have yet.
+    /// Creates this node's view of the membership from the table in storage (`known`), plus the
+    /// nodes in the on-disk address cache that storage does not have yet.
     pub(crate) fn open(
         node_id: u32,
         network: Network,
@@ -237,7 +238,9 @@ impl Membership {
         self.reported_state.read().is_some()
     }
 
-    /// Records a drain or undrain that peers report and this node has not applied yet.
+    /// Records this node's membership state as its peers report it. This covers a `quorate node
+    /// drain` or `undrain` of this node that has committed, but that this node has not been able to
+    /// apply yet.
     pub(crate) fn set_reported_state(&self, state: Option<NodeState>) {
         let stored = self.get(self.node_id).map(|record| record.state);
         let state = state.filter(|state| {
@@ -257,7 +260,8 @@ impl Membership {
         classes.into_iter().find_map(|class| self.network.connection_error(node, class))
     }
 
-    /// False only if the last attempt to connect to the node failed.
+    /// Whether `node` counts as reachable, which it does unless the last attempt to connect to it
+    /// failed.
     pub fn is_reachable(&self, node: u32) -> bool {
         node == self.node_id || self.connection_error(node).is_none()
     }
@@ -276,7 +280,7 @@ impl Membership {
         }
     }
 
-    /// Opens the route's connection in the background.
+    /// Starts connecting to the node that `route` names, in the background.
     pub fn connect(&self, route: Route) {
         // Sending an empty message starts the connection attempt. The send fails until the
         // connection is established, which does not matter.
@@ -303,8 +307,8 @@ impl Membership {
         peers.map(|record| u64::from(record.node)).collect()
     }
 
-    /// Watches the latest `Claim`: a message from another cluster which says that this node's
-    /// address belongs to one of that cluster's members.
+    /// Subscribes to the latest `Claim` that this node has received. A claim is a message in which
+    /// another cluster says that one of its own members should be at this node's address.
     pub fn claims(&self) -> watch::Receiver<Option<Claim>> {
         self.claims.subscribe()
     }

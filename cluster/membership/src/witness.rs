@@ -10,7 +10,8 @@ use storage::Storage;
 
 use crate::hooks::Mutation;
 
-/// Discards user rows, but still records how far each journal was applied.
+/// The receiver of the crossbar's deliveries on a witness. It discards user rows, but still records
+/// how far each journal was applied.
 pub struct WitnessSink {
     pub storage: Arc<Storage>,
     pub mutation: Option<Mutation>,

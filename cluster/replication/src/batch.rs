@@ -1,4 +1,5 @@
-//! Turns the commit stream into batches of whole transactions, and batches into one commit. No I/O.
+//! Splits the primary's commit stream into batches of whole transactions, and combines batches into
+//! a single commit for the standby. No I/O.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,13 +19,14 @@ use crate::timeline::Checkpoint;
 /// Once a batch has this size, it ends before the next commit timestamp. Commits with equal
 /// timestamps stay in one batch.
 pub const BATCH_BYTES: usize = 1 << 20;
-/// A standby that is behind merges batches up to this size.
+/// A standby that is behind combines the batches that it receives into one commit, up to this many
+/// bytes.
 const COMMIT_BYTES: usize = 4 << 20;
 /// Bytes counted for each change in addition to its key and value.
 const CHANGE_OVERHEAD: usize = 64;
 
-/// Whether a key is replicated to standbys. All archived keys are, except those that hold the
-/// cluster's own replication state.
+/// Whether a key is replicated to standbys. Every key that backups include is replicated, except
+/// the keys that hold the cluster's own replication state.
 pub fn is_replicated(key: &[u8]) -> bool {
     table_of(key) != Some(REPLICATION_TABLE) && archive::is_archived(key)
 }
@@ -33,7 +35,8 @@ pub fn is_replicated(key: &[u8]) -> bool {
 pub enum Change {
     Put(Bytes),
     Delete,
-    /// Deltas for counter columns. Applying them twice changes the result.
+    /// Deltas to add to the row's `merge = delta` columns. Unlike the other changes, this one is
+    /// not idempotent.
     Add(Vec<Delta>),
 }
 
@@ -87,7 +90,8 @@ pub struct Batch {
     pub end: Checkpoint,
 }
 
-/// Follows one timeline through its primary's commit stream.
+/// Splits a primary's commit stream into batches for a standby. It stops at the end of the current
+/// timeline, which is the history that one primary writes between two switchovers or failovers.
 pub struct Batcher {
     end: Checkpoint,
     until: Timestamp,
@@ -99,13 +103,14 @@ impl Batcher {
         Batcher { end: from, until: until.unwrap_or(Timestamp::MAX), is_over: false }
     }
 
-    /// The end of the last batch.
+    /// The position in the primary's commit stream at which the last batch ended.
     pub fn end(&self) -> &Checkpoint {
         &self.end
     }
 
-    /// Whether the timeline has ended or `until` is reached. Later commits in the journals must not
-    /// be sent.
+    /// Whether the stream to the standby has ended, because a switchover or failover has begun a
+    /// new timeline, or the timestamp `until` is reached. Later commits in the journals must not be
+    /// sent.
     pub fn is_over(&self) -> bool {
         self.is_over
     }
@@ -125,8 +130,9 @@ impl Batcher {
         let commits = (commits.into_iter().filter(|(_, commit)| commit.tau_commit > done))
             .map(|(journal, commit)| Ok((journal, commit, store::state_written_by(commit)?)))
             .collect::<Result<Vec<_>>>()?;
-        // A position includes all commits of a timestamp or none, so the timeline ends before
-        // every commit that has the timestamp of the one that begins the next timeline.
+        // Find the timestamp of the commit that starts the next timeline, if there is one. The
+        // stream ends before every commit with that timestamp, not just before that one commit,
+        // because a stream position covers either all commits of a timestamp or none.
         let next_timeline_at = commits.iter().find_map(|(_, commit, state)| {
             (state.as_ref()?.timeline() != self.end.timeline).then_some(commit.tau_commit)
         });
@@ -180,9 +186,9 @@ impl Changes {
 
     pub fn push(&mut self, key: Bytes, change: Change) -> Result<()> {
         self.size_bytes += change.size_bytes(&key);
-        // For a range tombstone, drop the earlier changes in its range here. All changes are
-        // applied as one commit, and a range tombstone does not delete the writes of its own
-        // commit.
+        // If `key` is a range tombstone, remove the earlier buffered changes in its range from the
+        // buffer. The tombstone itself would not delete them: the standby applies the whole buffer
+        // as one commit, and a range tombstone does not affect the writes of its own commit.
         if let Some(prefix) = deleted_range(&key) {
             self.by_key.retain(|key, _| !key.starts_with(prefix));
         }
@@ -206,7 +212,8 @@ impl Changes {
     }
 
     /// Converts the changes to the writes and deltas of a commit request. The writes need no
-    /// conflict checks, because all commits of a standby conflict on the checkpoint row.
+    /// conflict checks: every commit of a standby also writes the row that records its replication
+    /// position, so concurrent commits already conflict on that row.
     pub fn to_request(&self) -> (Vec<Write>, Vec<RowDelta>) {
         let (mut writes, mut row_deltas) = (Vec::new(), Vec::new());
         for (key, change) in &self.by_key {
@@ -249,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn batcher_cuts_between_timestamps_and_skips_local_and_repeated_commits() {
+    fn replication_batches_end_between_timestamps_and_skip_local_and_repeated_commits() {
         let at = |tau, position| StreamPosition {
             watermark: Timestamp(tau),
             positions: [(JournalId(0), protocol::journal::Position(position))].into(),
@@ -277,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn timeline_ends_before_all_commits_with_the_timestamp_of_its_successor() {
+    fn replication_stream_ends_before_all_commits_at_the_timestamp_of_a_primary_change() {
         let start = StreamPosition { watermark: Timestamp(10), ..StreamPosition::default() };
         let state = State::first_primary(uuid::Uuid::from_u128(1), start.clone());
         let key = [&key(REPLICATION_TABLE)[..], b"state"].concat().into();
@@ -298,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn deltas_are_summed_or_folded_into_the_preceding_row() {
+    fn replicated_deltas_are_summed_or_applied_to_the_preceding_row_write() {
         let row = |value| {
             let mut bytes = Vec::new();
             encoding::encode_row(&[Datum::Int8(value)], &[oid::INT8], &mut bytes).expect("fits");

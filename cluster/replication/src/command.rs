@@ -33,7 +33,8 @@ pub struct Command {
     pub skip_sequences: Option<u32>,
     /// The standby to remove.
     pub cluster: Option<Uuid>,
-    /// The new RPO limit; `None` turns it off.
+    /// The new limit on replication lag (the recovery point objective), in milliseconds. `None`
+    /// turns the limit off.
     pub rpo_limit_ms: Option<u64>,
 }
 
@@ -76,7 +77,8 @@ pub enum Outcome {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LossWindow {
     pub after: WallTime,
-    /// The time from `after` until the failover.
+    /// The length of the period whose commits may have been lost: from `after` until the failover,
+    /// in seconds.
     pub seconds: f64,
 }
 

@@ -1,5 +1,5 @@
-//! The members and settings of a global database. The primary changes them, and the others keep a
-//! copy.
+//! The `Directory`: the member clusters and the settings of a global database, which is a primary
+//! with its standbys. The primary changes the directory, and the other clusters keep a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::timeline::TimelineId;
 
 pub const MAX_STANDBYS: usize = 10;
 
-/// The version of a directory: the timeline in which it was last changed, and a change counter.
+/// The version of a `Directory`, the list of member clusters. It consists of the timeline (the
+/// period of one primary) in which the list was last changed, and a change counter.
 pub type Revision = (TimelineId, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -22,7 +23,8 @@ pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
     /// Whether the cluster has streamed commits from the primary since the last failover. Only then
-    /// does its lag count towards the RPO limit.
+    /// can its lag exceed the limit on replication lag (the RPO limit) and pause the primary's
+    /// commits.
     pub has_streamed: bool,
 }
 
@@ -64,7 +66,9 @@ impl Directory {
         self.removed.contains(&cluster)
     }
 
-    /// Whether a cluster on `timeline` should replace this directory with one of revision `other`.
+    /// Whether a cluster should replace its copy of the member list (`self`) with the revision
+    /// `other`. It should if `other` is newer and was made in `timeline`, the timeline that the
+    /// cluster follows.
     pub fn is_outdated_by(&self, other: Revision, timeline: TimelineId) -> bool {
         other.0 == timeline && other > self.revision
     }
@@ -75,7 +79,8 @@ impl Directory {
         next
     }
 
-    /// Admits a cluster or updates its addresses. Returns `None` if nothing changes.
+    /// Returns a new member list in which the cluster that `summary` describes is added, or has its
+    /// addresses updated. Returns `None` if nothing changes.
     pub fn observe(&self, summary: &Summary, timeline: TimelineId) -> Result<Option<Directory>> {
         let peer = &summary.announcement;
         let known = self.members.get(&peer.cluster);
@@ -95,9 +100,10 @@ impl Directory {
         }))
     }
 
-    /// Returns the member list and settings (the `Directory`) for a cluster that has become the
-    /// primary of `timeline`. After a failover, `has_streamed` is cleared for all members: the
-    /// other clusters may be lost, and their lag must not pause commits under the RPO limit.
+    /// Returns the member list and settings (the `Directory`) for a cluster that has just become
+    /// the primary and begins `timeline`. After a failover, all members are marked as not having
+    /// streamed yet (`has_streamed`). They may be lost, and their lag must not cause commits to be
+    /// paused by the limit on replication lag (the RPO limit).
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

@@ -22,8 +22,8 @@ use crate::batch::is_replicated;
 use crate::error::Result;
 use crate::{outcomes, store};
 
-/// How much later than a commit's timestamp the time in its transaction id may be, because of clock
-/// error.
+/// The maximum by which the creation time in a transaction's id may be later than its commit
+/// timestamp, because of clock error.
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
@@ -56,9 +56,9 @@ impl Gate {
         let is_before_seeding = outcomes::created_at(id)
             .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
         Ok(match own {
-            // Trust this cluster's own commit only if it happened after the cluster last copied a
-            // primary's rows (seeding). An earlier commit may have been lost in a failover, and its
-            // rows overwritten by that copy.
+            // This cluster's own record of the commit counts only if the commit is later than the
+            // last time the cluster copied all rows from a primary (seeding). An earlier commit may
+            // have been lost in a failover, and its rows overwritten by that copy.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
             _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
                 TransactionStatus::Committed { tau_commit: now }

@@ -155,7 +155,7 @@ fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[
 }
 
 #[test]
-fn standby_that_lacks_a_rolled_back_write_does_not_advance_past_a_fork_that_has_it() {
+fn standby_missing_a_rolled_back_write_does_not_skip_it_when_following_a_new_primary() {
     use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -165,7 +165,7 @@ fn standby_that_lacks_a_rolled_back_write_does_not_advance_past_a_fork_that_has_
 }
 
 #[test]
-fn rolled_back_primary_distinguishes_two_markers_of_one_switchover_attempt() {
+fn primary_rolled_back_during_switchover_detects_that_the_new_primary_has_diverged() {
     use Action::{Commit, Copy, Fetch, Receive, Request, RollBack, TakeOver, Write};
     let budget = Budget { writes: 1, requests: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -178,7 +178,7 @@ fn rolled_back_primary_distinguishes_two_markers_of_one_switchover_attempt() {
 }
 
 #[test]
-fn timeline_that_is_begun_twice_after_a_rollback_has_two_different_starts() {
+fn standby_distinguishes_two_failovers_of_one_cluster_before_and_after_its_rollback() {
     use Action::{Commit, Copy, FailOver, Fetch, Receive, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
     let first_start = [(1, Copy), (1, FailOver), (2, Receive(1, 1))];

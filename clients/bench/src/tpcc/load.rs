@@ -18,7 +18,7 @@ use crate::tpcc::population::{self, Batch};
 use crate::tpcc::{DISTRICTS, TABLES, Tpcc};
 
 const LOADERS: usize = 4;
-/// The number of item or stock rows in a [`Unit`].
+/// The number of item or stock rows in a [`Unit`], one piece of work of the parallel TPC-C load.
 const ROWS_PER_UNIT: i32 = 5_000;
 /// The maximum size of one COPY. Each COPY is one transaction, so this is well below the server's
 /// transaction size limit.

@@ -1,4 +1,4 @@
-//! The initial rows of the tables (clause 4.3.3), in COPY's text format.
+//! The initial rows of the TPC-C tables (clause 4.3.3 of the standard), in COPY's text format.
 
 use std::fmt::Write;
 
@@ -15,7 +15,7 @@ use crate::tpcc::{DISTRICTS, Tpcc};
 const LOADED: &str = "2026-01-01 00:00:00";
 const INITIAL_PAYMENT_CENTS: i64 = 1_000;
 
-/// Lines for one COPY.
+/// A batch of generated TPC-C rows for one table, as the input text of one COPY statement.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) table: &'static str,
@@ -58,7 +58,7 @@ pub(crate) fn items(random: &mut StdRng, from: i32, to: i32) -> Vec<Batch> {
     vec![batch]
 }
 
-/// A warehouse and its districts.
+/// Generates the TPC-C rows of one warehouse and its districts.
 pub(crate) fn warehouse(tpcc: Tpcc, random: &mut StdRng, warehouse: i32) -> Vec<Batch> {
     let (mut warehouses, mut districts) =
         (Batch::new("tpcc_warehouse"), Batch::new("tpcc_district"));
@@ -75,7 +75,7 @@ pub(crate) fn warehouse(tpcc: Tpcc, random: &mut StdRng, warehouse: i32) -> Vec<
     vec![warehouses, districts]
 }
 
-/// The stock of items `from..=to`.
+/// Generates one warehouse's rows of the TPC-C stock table, for the items `from..=to`.
 pub(crate) fn stock(random: &mut StdRng, warehouse: i32, from: i32, to: i32) -> Vec<Batch> {
     let mut batch = Batch::new("tpcc_stock");
     for item in from..=to {
@@ -87,7 +87,8 @@ pub(crate) fn stock(random: &mut StdRng, warehouse: i32, from: i32, to: i32) -> 
     vec![batch]
 }
 
-/// The customers of a district with one payment each.
+/// Generates the TPC-C customers of one district, with one initial payment in the history table for
+/// each.
 pub(crate) fn customers(
     tpcc: Tpcc,
     random: &mut StdRng,

@@ -44,7 +44,8 @@ pub(crate) fn last_name_number(random: &mut impl Rng, customers: i32, constant: 
     non_uniform(random, 255, (0, customers.min(1_000) - 1), constant)
 }
 
-/// The last name of a number from 0 to 999.
+/// Builds the TPC-C last name for a number from 0 to 999, with one syllable for each of its three
+/// digits.
 pub(crate) fn last_name(number: i32) -> String {
     [number / 100 % 10, number / 10 % 10, number % 10]
         .iter()
@@ -78,7 +79,7 @@ pub(crate) fn original(random: &mut impl Rng) -> String {
     text
 }
 
-/// Cents as a decimal number.
+/// Formats an amount in cents as a decimal number, such as `-12.05`.
 pub(crate) fn money(cents: i64) -> String {
     let sign = if cents < 0 { "-" } else { "" };
     format!("{sign}{}.{:02}", cents.abs() / 100, cents.abs() % 100)
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn nurand_is_skewed_and_stays_in_range() {
+    fn tpcc_nurand_is_skewed_and_stays_in_range() {
         let mut random = StdRng::seed_from_u64(3);
         let mut seen = vec![0u32; 3_001];
         for _ in 0..300_000 {

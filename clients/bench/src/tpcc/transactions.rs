@@ -27,7 +27,8 @@ pub(crate) struct NewOrder {
     pub(crate) district: i32,
     pub(crate) customer: i32,
     pub(crate) lines: Vec<Line>,
-    /// The last item does not exist, so the transaction rolls back.
+    /// Whether the order's last item is deliberately one that does not exist, which makes the
+    /// transaction roll back.
     pub(crate) is_rolled_back: bool,
 }
 
@@ -135,7 +136,8 @@ enum Text {
     CreditCustomer,
     DistrictNext,
     LowStock,
-    /// The first of ten consecutive stock statements, one for each district.
+    /// The statement that takes items from stock. It has one version for each of the ten districts;
+    /// this variant is the index of the first, and the other nine follow it.
     TakeStock,
 }
 
@@ -297,7 +299,8 @@ impl Terminal<'_> {
             self.change(Text::InsertLine, values).await?;
             sum += cents;
         }
-        // The total that a terminal would display.
+        // Compute the order's total, which a TPC-C terminal would display. The benchmark does not
+        // use it.
         let _total = sum as f64 * (1.0 - discount) * (1.0 + warehouse_tax + district_tax);
         Ok(COMMIT)
     }

@@ -1,4 +1,5 @@
-//! Which clusters belong to the global database, and the highest epoch among them.
+//! Tracks which clusters belong to the global database (a primary and its standbys), and the
+//! highest epoch that they have reported. The epoch rises with every switchover or failover.
 //!
 //! A cluster that disappears from the primary's list has been removed. It may be unaware of its
 //! removal, so its reports are ignored, even if they have a higher epoch.
@@ -7,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct Members {
-    /// The highest epoch that each cluster has reported.
+    /// The highest epoch that each cluster has reported. The epoch rises with every switchover or
+    /// failover.
     epochs: BTreeMap<String, u64>,
-    /// For each cluster, the member clusters that it listed when it last answered a probe as the
-    /// primary.
+    /// For each cluster that has answered a probe as the primary: the ids of all clusters (the
+    /// primary and its standbys) that it listed in its last such answer.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -55,9 +57,9 @@ impl Members {
     /// Forgets the epoch of `cluster`, which has reported that it belongs to another global
     /// database, `global_id`.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
-        // A node that has not yet learned the id of its global database reports its cluster's id
-        // instead. Ignore such a report: it does not mean that the cluster has left the global
-        // database.
+        // A node that has not yet learned the id of its global database (the primary and its
+        // standbys) reports its own cluster's id in its place. Ignore such a report: it does not
+        // mean that the cluster has left the global database.
         if global_id != cluster {
             self.epochs.remove(cluster);
         }

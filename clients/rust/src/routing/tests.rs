@@ -1,4 +1,5 @@
-//! The routing rules. The address `a2` is node 2 of cluster `a`, in region `a`.
+//! Tests of the pool's routing rules. In these tests, an address such as `a2` stands for node 2 of
+//! cluster `a`, which is in region `a`.
 
 use super::*;
 
@@ -60,14 +61,14 @@ fn pool_never_routes_writes_to_a_primary_of_an_earlier_epoch() {
 }
 
 #[test]
-fn two_primaries_of_one_epoch_get_no_writes() {
+fn pool_sends_no_writes_while_two_clusters_claim_to_be_primary() {
     let mut routing = primary_and_standby(|_| {});
     record_probe(&mut routing, "b1", Role::Primary, 1);
     assert_eq!(chosen(&routing, Access::Write), "");
 }
 
 #[test]
-fn a_near_writer_serves_reads_rather_than_a_distant_standby() {
+fn pool_reads_from_a_nearby_primary_rather_than_a_distant_standby() {
     let mut routing = primary_and_standby(|_| {});
     let distant =
         Report { round_trip: Duration::from_millis(80), ..report("b1", Role::Standby, 1) };

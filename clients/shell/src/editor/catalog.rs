@@ -15,7 +15,8 @@ use crate::connection::ConnectOptions;
 use crate::session::ShellSession;
 use crate::splitter::leading_words;
 
-/// The time limit for one lookup, during which the editor is blocked.
+/// The time limit for one catalog query of Tab completion. The editor is blocked while the query
+/// runs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long cached catalog names are used. This bounds how long completion misses the DDL of other
 /// sessions.

@@ -1,4 +1,4 @@
-//! Chooses the words that can complete the one before the cursor.
+//! Tab completion: computes the candidates for the word before the cursor.
 
 use sql_text::{keywords, quote_always, quote_identifier};
 use sqlparser::tokenizer::Token;
@@ -207,7 +207,7 @@ impl<C: Catalog> Collector<'_, C> {
     fn add_names(&mut self, names: impl IntoIterator<Item = String>, kind: NameKind) {
         let quoted = self.typed.strip_prefix('"').map(|typed| typed.replace("\"\"", "\""));
         let folded = self.typed.to_lowercase();
-        // A control character in a name would be interpreted by the terminal.
+        // Skip names that contain control characters, because the terminal would interpret them.
         for name in names.into_iter().filter(|name| !name.contains(char::is_control)) {
             let mut text = match &quoted {
                 Some(typed) if name.starts_with(typed.as_str()) => quote_always(&name),

@@ -1,8 +1,8 @@
-//! The structure of possibly incomplete SQL: which tables each query block refers to, and what may
-//! stand at each token.
+//! Analyzes possibly incomplete SQL for completion and highlighting: finds the tables that each
+//! query or subquery refers to, and the kind of word that is expected at each token.
 //!
-//! One pass tracks parentheses and clause keywords. sqlparser parses the names, aliases and
-//! subqueries that the pass finds.
+//! A single scan of the tokens tracks parentheses and clause keywords. The names, aliases and
+//! subqueries that it finds are parsed with sqlparser.
 
 use std::ops::Range;
 
@@ -83,7 +83,8 @@ impl Outline {
         self.positions[token].0
     }
 
-    /// The references of the token's query block, then those of the enclosing blocks.
+    /// The table references that are visible at `token`: first those of its own query or subquery,
+    /// then those of the enclosing queries.
     pub(super) fn in_scope(&self, token: usize) -> impl Iterator<Item = &Reference> {
         let blocks = std::iter::successors(Some(self.positions[token].1), |at| self.parents[*at]);
         blocks.flat_map(|block| self.references.iter().filter(move |one| one.block == block))
@@ -106,7 +107,8 @@ fn closing_parentheses(lexemes: &[Lexeme]) -> Vec<usize> {
     closers
 }
 
-/// The state within one pair of parentheses, or at the top level.
+/// The state of the token scan at one nesting level of a statement: inside one pair of parentheses,
+/// or outside all of them.
 #[derive(Clone, Copy, Default)]
 struct Level {
     block: usize,

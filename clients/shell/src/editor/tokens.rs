@@ -13,7 +13,8 @@ pub(super) const MAXIMUM_BYTES: usize = 64 << 10;
 pub(super) struct Lexeme {
     pub(super) token: Token,
     pub(super) range: Range<usize>,
-    /// Set for an unquoted keyword that does not follow a period.
+    /// The PostgreSQL keyword that this token spells. `None` if the token is quoted, follows a
+    /// period, or is no keyword.
     pub(super) keyword: Option<&'static Keyword>,
 }
 

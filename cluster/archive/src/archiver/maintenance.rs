@@ -1,4 +1,5 @@
-//! Runs the jobs that [`crate::compaction`] chooses, and deletes the files that crashes have left.
+//! The archive's maintenance: runs the merge, snapshot and expiry jobs that [`crate::compaction`]
+//! chooses, and deletes the orphaned files that crashes have left.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,8 +47,9 @@ impl Archiver {
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
-        // After a failure, clear `swept_at`, so that the next call runs `sweep`. That commits a
-        // manifest edit, which also settles whether the failed job's own edit took effect.
+        // After a failure, clear `swept_at`, so that the next call first deletes orphaned files
+        // with `sweep`. `sweep` commits a manifest edit, and after that edit it is certain whether
+        // the failed job's own edit took effect.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 
@@ -57,9 +59,10 @@ impl Archiver {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Deletes layer files that the manifest does not list. First, while no layer is being
-    /// uploaded, it advances the archive's epoch. The manifest accepts new layers only from the
-    /// current epoch, so no later edit can refer to a deleted file.
+    /// Deletes orphaned layer files, which the manifest does not list. To make this safe, it first
+    /// advances the archive's epoch, at a moment when no layer is being uploaded. The manifest
+    /// accepts only layers that were written in the current epoch, so no later edit can refer to a
+    /// deleted file.
     fn sweep(&self) -> Result<()> {
         let shipping = self.stream.lock();
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
@@ -117,9 +120,9 @@ impl Archiver {
         self.update(Update::AddLayer(Arc::new(writer.finish()?)))
     }
 
-    /// Called between the output files of a long job. Merges the log layers that were added after
-    /// `busy_until`, so that they do not pile up. Only small layers are merged, so the long job
-    /// still finishes.
+    /// Merges the small layers of changes that were archived after `busy_until`, so that they do
+    /// not pile up while a long maintenance job is running. The long job calls this between its
+    /// output files. Large layers are left alone, so that the long job still finishes.
     fn between_files(&self, busy_until: Timestamp) -> Result<()> {
         self.epoch()?;
         let manifest = self.archive.manifest();
@@ -145,9 +148,10 @@ impl Archiver {
         let mut input = Merge::new(cursors.collect::<Result<_>>()?, Direction::Ascending);
         let mut writer =
             self.new_layer(LayerKind::Log { level: level(&layers[0]).saturating_add(1) }, range)?;
-        // Each record holds the net change of its key since the start of its own layer, so the
-        // merged record must also include the earlier layers. `base` is the net change of the
-        // current key over all earlier input layers.
+        // Each record holds the net change of its key since the start of its own layer. In the
+        // merged layer, a record must hold the net change since the start of the first input layer.
+        // So keep in `base` the net change of the current key over all earlier input layers, and
+        // apply each record on top of it.
         let (mut base, mut change) = (Change::default(), Change::default());
         let (mut key, mut previous_layer) = (Vec::new(), 0);
         while let Some((layer, record)) = input.peek() {

@@ -1,4 +1,5 @@
-//! The Bloom filter of a log layer's file. It lets a clone skip most files when it reads a single
+//! The Bloom filter over the keys in one file of archived changes (a log layer). A clone, which
+//! reads its rows directly from the archive, uses it to skip most files when it looks up a single
 //! key.
 
 use bytes::Bytes;

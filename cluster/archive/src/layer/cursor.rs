@@ -1,4 +1,5 @@
-//! Walks a key range of one layer in either direction, reading further ahead the longer it runs.
+//! A cursor over a key range of one archive layer, in either direction. The more records it has
+//! returned, the further it reads ahead.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use super::reader::{Block, LayerReader};
 use super::{FileIndex, KeyRange, Record};
 use crate::error::Result;
 
-/// The read-ahead budget, shared by all cursors of one merge.
+/// The total number of bytes that the cursors of one merge of archive layers may read ahead.
 const READ_AHEAD_BYTES: u64 = 16 << 20;
 
 pub struct Cursor {

@@ -48,7 +48,9 @@ impl Merge {
             self.order.remove(0);
             return Ok(());
         }
-        // Consecutive records mostly come from one layer, so one comparison is usually enough.
+        // Move the cursor that just advanced to its sorted place in `order`. Consecutive records
+        // mostly come from one layer, so first check with one comparison whether it can stay in
+        // front.
         let precedes = |other: &usize| self.compare(*other, first).is_lt();
         if self.order.get(1).is_some_and(precedes) {
             let passed = self.order[1..].partition_point(precedes);

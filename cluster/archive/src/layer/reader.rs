@@ -47,7 +47,8 @@ struct Slot {
     change: Range<usize>,
 }
 
-/// A decoded block, with the records that are visible to its reader.
+/// A decoded block of a layer file. It lists only the records that its reader may return, which for
+/// a reader with an `as_of` timestamp is one version per key.
 #[derive(Default)]
 pub(super) struct Block {
     bytes: Vec<u8>,
@@ -69,7 +70,8 @@ impl Block {
     }
 }
 
-/// Reads one layer: either all records, or for each key the last one at or before a timestamp.
+/// Reads one layer of the archive. With `as_of` set, it returns only each key's last record at or
+/// before that timestamp; otherwise it returns all records.
 #[derive(Clone)]
 pub struct LayerReader {
     objects: Arc<Objects>,
@@ -146,8 +148,9 @@ impl LayerReader {
     ) -> Result<Arc<Block>> {
         let extent = &index.blocks[block];
         // A key's versions may span several blocks. When reading as of a timestamp, only the block
-        // with the key's last version up to that timestamp may return the key. So check whether the
-        // next block starts with a visible version.
+        // that holds the key's last version up to that timestamp may return the key. So if the next
+        // block starts with a version at or before the timestamp, that version's key (`superseded`)
+        // must not be returned from this block.
         let next = index.blocks.get(block + 1).or(self.layer.files.get(file + 1));
         let is_visible = |extent: &&Extent| self.as_of.is_some_and(|at| extent.first_tau <= at);
         let superseded = next.filter(is_visible).map(|next| &next.first_key[..]);

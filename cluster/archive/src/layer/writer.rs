@@ -19,7 +19,7 @@ pub struct LayerWriter<'a> {
     layer: Layer,
     file: OpenFile,
     block: Vec<u8>,
-    /// The byte range of the last key in `block`.
+    /// The position in the buffer `block` of the key that was written last.
     last_key: Range<usize>,
 }
 
@@ -112,10 +112,10 @@ impl<'a> LayerWriter<'a> {
         self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
-            // The file name is taken. Names are unique, so the object should come from an earlier
-            // attempt of this same upload; check that it really exists. If it does not, report the
-            // store as unavailable rather than damaged, because the manifest does not refer to the
-            // file yet.
+            // An object with this file's name already exists. Names are unique, so it should come
+            // from an earlier attempt of this same upload; check that it can really be read. If it
+            // is missing, report the store as unavailable rather than damaged, because the manifest
+            // does not refer to the file yet.
             self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
                 Error::Missing(_) => {
                     Error::Unavailable(format!("the store refuses to create {name}"))
@@ -140,7 +140,8 @@ impl<'a> LayerWriter<'a> {
 impl Drop for LayerWriter<'_> {
     fn drop(&mut self) {
         if !self.layer.files.is_empty() {
-            // If this deletion fails, the archiver's next sweep for orphaned files deletes them.
+            // Delete the files of the unfinished layer. If that fails, the archiver's next sweep
+            // for orphaned files deletes them.
             let _ = self.objects.store().delete(self.layer.file_names().collect());
         }
     }

@@ -1,5 +1,5 @@
-//! The edits of the manifest. They are stored, and each is idempotent, because a writer may not
-//! learn that it succeeded.
+//! The edits by which the manifest changes. Each edit is stored as an object. Edits are idempotent,
+//! because a writer that does not learn that its edit succeeded will repeat it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ pub enum Update {
     SetClockOffset {
         nanos: u64,
     },
-    /// Begins a span, which is a time range without missing commits, at this stream position.
+    /// Starts a new span at this position in the commit stream. A span is a time range for which
+    /// the archive has every commit.
     Begin(StreamPosition),
     /// Extends the archive from `from` to the new end `tip`. `layer` holds the commits in between,
     /// or is `None` if there were none.
@@ -142,8 +143,8 @@ impl Manifest {
     }
 
     fn register(&mut self, layer: &Arc<Layer>) -> Result<()> {
-        // Reject a layer of an earlier epoch, because its files may already have been deleted as
-        // orphans.
+        // Reject a layer that was written in an earlier epoch of the archive, because its files may
+        // already have been deleted as orphans.
         require(layer.id.epoch == self.epoch)?;
         self.layers.insert(layer.id, layer.clone());
         Ok(())

@@ -90,9 +90,9 @@ impl ManifestLog {
         self.end
     }
 
-    /// Adopts `manifest` as the state after edit `number`, and remembers `edit` as the last edit.
-    /// If another writer has added a checkpoint meanwhile, reloads the manifest instead and returns
-    /// `false`.
+    /// Sets the in-memory manifest to `manifest`, the state after edit `number`, and remembers
+    /// `edit` as the last edit. If another writer has stored a checkpoint meanwhile, `manifest` may
+    /// be outdated, so this reloads it from the store instead and returns `false`.
     fn confirm(
         &mut self,
         manifest: Arc<Manifest>,
@@ -144,11 +144,13 @@ impl ManifestLog {
         }
     }
 
-    /// Makes an edit durable and returns the layers that are no longer referenced.
+    /// Appends an edit to the stored manifest durably, and returns the layers that are no longer
+    /// referenced.
     ///
-    /// If an earlier edit has been lost, only an `Edit::Claim` is accepted, and it makes the loss
-    /// permanent. Until then the lost edit can still be recovered: by a running archiver, which has
-    /// the whole manifest in memory, or by an operator with a copy of the object.
+    /// If an earlier edit's object has been lost, the only edit accepted is `Edit::Claim`, by which
+    /// a new archiver takes over, and it makes the loss permanent. Until then the lost edit can
+    /// still be recovered: by a running archiver, which has the whole manifest in memory, or by an
+    /// operator with a copy of the object.
     pub fn commit(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         for attempt in 0..ATTEMPTS {
             let (mut next, number) = (Manifest::clone(&self.manifest), self.end.number + 1);
@@ -194,7 +196,8 @@ impl ManifestLog {
         if self.manifest.keeps_copies() { self.commit(&empty_edit()).map(drop) } else { Ok(()) }
     }
 
-    /// Writes two checkpoints from memory, which replace all earlier checkpoints and edits.
+    /// Rewrites the stored manifest from the copy in memory. Writes two new checkpoints, because
+    /// the last two are always kept; all earlier checkpoints and edits are then obsolete.
     pub fn rewrite(&mut self) -> Result<()> {
         (0..2).try_for_each(|_| self.commit(&empty_edit()).and_then(|_| self.checkpoint()))
     }
@@ -225,9 +228,10 @@ impl ManifestLog {
         )
     }
 
-    /// Checks the stored edits and checkpoints, including the redundant ones that loading skips. It
-    /// also counts as damage if the stored log ends before `known`. Returns the first damage found,
-    /// and the approximate number of objects.
+    /// Checks the manifest's stored edits and checkpoints, including the redundant ones that
+    /// loading skips. `known` is the end of the edits as the caller last saw it; if the stored
+    /// edits end earlier, that counts as damage too. Returns the first damage found, and the
+    /// approximate number of objects.
     pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {

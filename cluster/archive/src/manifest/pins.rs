@@ -1,9 +1,10 @@
-//! Stores the pin of each named snapshot and clone in an object of its own, so that it stays
-//! restorable even if manifest edits and checkpoints are lost.
+//! Stores a separate copy of the pin of each named snapshot and clone. A pin is a manifest entry
+//! that keeps one timestamp restorable. With the copy, that timestamp stays restorable even if the
+//! manifest's edits and checkpoints are lost.
 //!
-//! The object holds a manifest with only that pin, and the number of the last edit at the time of
-//! writing. It is written after the edit that creates the pin, and is read only if an edit is lost
-//! or the manifest lacks the pin.
+//! Each copy is an object that holds a manifest with only that pin, and the number of the last
+//! manifest edit at the time of writing. The object is written after the edit that creates the pin.
+//! It is read only if an edit is lost or the manifest lacks the pin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ fn lasting(manifest: &Manifest) -> impl Iterator<Item = (&String, &Pin)> {
 pub fn list(objects: &Objects) -> Result<Vec<String>> {
     let mut names: Vec<String> =
         objects.store().list(FOLDER)?.into_iter().map(|(name, _)| name).collect();
-    // A name with `#` is an unfinished upload.
+    // Skip names that contain `#`, which are the temporary files of unfinished uploads.
     names.retain(|name| !name.contains('#'));
     names.sort_unstable();
     Ok(names)
@@ -52,7 +53,8 @@ pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) ->
     objects.create(&object_name(name, pin), FIRST_FORMAT, &(single, end.number)).map(|_| true)
 }
 
-/// Deletes a pin's object. `manifest` must be from before the pin was removed.
+/// Deletes the separately stored copy of the pin `name`. `manifest` must still contain the pin,
+/// because the copy's object name is derived from it.
 pub fn delete(objects: &Objects, manifest: &Manifest, name: &str) -> Result<()> {
     match lasting(manifest).find(|(other, _)| *other == name) {
         Some((_, pin)) => objects.store().delete(vec![object_name(name, pin)]),
@@ -60,7 +62,8 @@ pub fn delete(objects: &Objects, manifest: &Manifest, name: &str) -> Result<()> 
     }
 }
 
-/// The manifests in all intact pin objects.
+/// Reads the separately stored copies of the pins, each of which is a manifest with one pin. Skips
+/// damaged copies.
 pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     let mut all = Vec::new();
     for name in list(objects)? {

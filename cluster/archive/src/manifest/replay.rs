@@ -114,7 +114,8 @@ pub(super) struct Replayed {
     pub manifest: Manifest,
     /// The highest number of any stored edit or checkpoint.
     pub number: u64,
-    /// The manifest edit that has the highest number (`number`), if it was read.
+    /// The last stored manifest edit, which has the number `self.number`. `None` if it was not
+    /// read.
     pub last_edit: Option<Edit>,
 }
 
@@ -144,9 +145,9 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
         }
         next += 1;
     }
-    // Detect whether the manifest's last edits were deleted. There are two signs: the edit with the
-    // newest checkpoint's number, which is always kept, is missing; or layer files exist although
-    // there is no edit.
+    // Detect whether the manifest's last edits were deleted. Either of two signs shows this. First,
+    // the edit that has the same number as the newest checkpoint is missing, although it is always
+    // kept. Second, data files exist although there is no edit at all.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
     // Each stored pin object records the number of the manifest edit that was the last when the

@@ -21,15 +21,17 @@ use crate::layer::Layer;
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
     pub cause: Error,
-    /// `None` if nothing was lost, because a redundant copy replaced the damaged object.
+    /// What the manifest has lost through the damage. `None` if nothing was lost, because a
+    /// redundant copy replaced the damaged object.
     pub loss: Option<Loss>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
-    /// The timestamp up to which the archive reached at the last manifest edit before the lost one.
+    /// The archive's end timestamp as of the last manifest edit before the lost one. The manifest
+    /// is complete up to this timestamp.
     pub complete_until: Timestamp,
-    /// The number of readable edits after the lost one.
+    /// The number of manifest edits that follow the lost edit and are still readable.
     pub later_edits: usize,
 }
 
@@ -56,8 +58,9 @@ impl Manifest {
     }
 
     fn salvage_update(&mut self, update: &Update) {
-        // An earlier, lost manifest edit may have advanced the archive's epoch. This update was
-        // valid when it was written, so its layer's id holds the correct epoch.
+        // The archive's epoch rises when a new archiver takes over, and the edit that recorded this
+        // may be the lost one. So take the epoch from the id of this update's layer, which is
+        // correct because the update was valid when it was written.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }
@@ -65,9 +68,9 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // Applying an append that ends at the archive's current end (`tip`) does nothing,
-            // because it looks like a duplicate. Set the tip's watermark back to `from`, so that
-            // this append is applied.
+            // `update` would ignore this edit as a duplicate if the archive's recorded end (`tip`)
+            // were already the position at which the edit ends. So set the recorded watermark back
+            // to the edit's start, `from`.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }
@@ -96,8 +99,9 @@ impl Manifest {
         self.spans.splice(touched, [joined]);
     }
 
-    /// Restores a pin from its separately stored object, `single`, which is a manifest that
-    /// contains only that pin. The list of layers in `single` is authoritative.
+    /// Adds a pin (a timestamp that is kept restorable) back to a damaged manifest, from the pin's
+    /// separately stored copy. That copy, `single`, is a manifest that contains only the pin. The
+    /// list of layers in `single` is authoritative.
     pub(super) fn salvage_pin(&mut self, single: Manifest) {
         let age = |shape: &ClusterShape| (shape.version, shape.home_regions.len());
         if age(&self.shape) < age(&single.shape) {

@@ -22,7 +22,8 @@ const GAP_DELAY: Duration = Duration::from_secs(15);
 /// An archiver whose request has hung for this long lets another node take over.
 const STALL: Duration = Duration::from_secs(60);
 
-/// One node's state in the election of the archiver. Times are readings of a monotonic clock.
+/// One node's state in the election of the archiver, the node that writes the cluster's backup.
+/// Times are readings of a monotonic clock.
 #[derive(Debug, Default)]
 pub struct Election {
     progress_at: Duration,
@@ -40,8 +41,8 @@ impl Election {
         *self = Election::new(now);
     }
 
-    /// Makes this node claim the archive without waiting. Called when it has set a new archive
-    /// location, which has no archiver yet.
+    /// Lets this node become the archiver at once, without the usual election delay. Called when
+    /// this node has set a new archive location, which has no archiver yet.
     pub fn volunteer(&mut self) {
         self.has_volunteered = true;
     }

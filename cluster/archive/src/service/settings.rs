@@ -76,7 +76,7 @@ pub struct Destination {
 pub struct Settings {
     pub destination: Option<Destination>,
     retention: Option<Duration>,
-    /// The id of the last destination at which the archive is known to have been created.
+    /// The id of the latest backup `Destination` at which an archive is known to have been created.
     created: Option<Uuid>,
 }
 
@@ -100,7 +100,8 @@ fn write_row(name: &str, value: Option<impl Serialize>) -> Write {
     Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
 }
 
-/// A write whose only purpose is to cause a commit.
+/// Returns a dummy write to the backup settings table. Its only purpose is to cause a commit in an
+/// idle cluster.
 pub fn heartbeat() -> Write {
     write_row(HEARTBEAT, Some(()))
 }
@@ -124,8 +125,9 @@ impl Settings {
     }
 
     /// Whether `node` may create the archive. The archive is created only once per destination. If
-    /// the destination is a directory, only the node that configured it may create the archive,
-    /// because a node that does not share that directory would start a second one.
+    /// the destination is a directory, only the node that configured it may create the archive:
+    /// another node might not share that file system, and would start a second archive at the same
+    /// path.
     pub fn may_create(&self, node: u32) -> bool {
         self.pending()
             .is_some_and(|new| new.set_by == node || matches!(new.location, Location::S3(_)))

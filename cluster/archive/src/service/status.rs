@@ -22,7 +22,8 @@ const END_DAMAGED: &str =
 pub enum Health {
     #[default]
     Off,
-    /// There is no archiver or no snapshot yet.
+    /// Backup is still starting: no node has become the archiver yet, or the first snapshot is not
+    /// finished.
     Starting,
     Ok,
     Lagging,

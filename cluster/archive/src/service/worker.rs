@@ -108,16 +108,18 @@ fn conclude(service: &BackupService, settings: &Settings, error: Option<&Error>)
 /// waiting, as [`ship`] does.
 async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap) -> Result<bool> {
     let archive = service.open(settings).await?;
-    // Confirm that this node has a quorum before it displaces the current archiver.
+    // Confirm that this node can reach a quorum before it takes over the archive from the node that
+    // is currently archiving.
     service.reach_now().await?;
     let source = service.config.source.clone();
     let (shape, offset) = (service.config.cluster.shape(), service.config.clock.ahead_of_wall());
     let claimed =
         blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
     if matches!(claimed, Err(Error::NotReady(_))) {
-        // This node is behind the archive's end: it either lags, or runs on a copy of the cluster's
-        // data. Make a commit, so that the next attempt can tell which it is, before the journals
-        // of a copy have grown past the archived positions.
+        // This node's journals end before the position that the archive has reached. Either the
+        // node lags, or it runs on an old copy of the cluster's data. Make a dummy commit, which
+        // lets the next attempt tell the two cases apart. It must be made now, before a copy's
+        // journals have grown past the archived positions.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -126,8 +128,9 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if let Some(write) = settings.mark_created() {
         service.commit(vec![write]).await?;
     } else {
-        // Make a commit, so that the archive ends with a commit that no existing copy of this
-        // cluster's data has. Such a copy then cannot continue the archive.
+        // Make a dummy commit, so that the archive ends with a commit that no earlier copy of this
+        // cluster's data directories contains. A cluster that is started from such a copy is then
+        // detected, and cannot append to the archive.
         service.commit_heartbeat().await;
     }
     {
@@ -151,8 +154,8 @@ async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bo
         (service.config.clock.now().latest, service.config.source.storage.changed_at());
     let is_urgent = {
         let state = service.state.lock();
-        // After an error, write to the archive even if the database is idle, because only a
-        // successful request clears the error.
+        // After an error, force a write to the archive even if the database is idle, because the
+        // reported error is cleared only by a successful request.
         state.wanted > tip || state.error.is_some()
     };
     let checked = archiver.checked_until().max(tip);
@@ -221,9 +224,9 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Increase the retry delay only if the store is reachable, because then the failed
-                // job may have uploaded a lot of data. During an outage of the store, attempts fail
-                // at once and cost little.
+                // Back off further only if the object store is reachable, because the failed job
+                // may then have uploaded a lot of data, which each retry would upload again. During
+                // an outage of the store, attempts fail at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

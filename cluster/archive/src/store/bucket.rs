@@ -1,4 +1,5 @@
-//! [`Store`] on `object_store`, for a directory or an S3 bucket.
+//! The implementation of [`Store`] with the `object_store` crate, for a local directory or an S3
+//! bucket.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -114,8 +115,9 @@ type Attempt<T> = std::result::Result<T, Failure>;
 async fn put(client: &dyn ObjectStore, path: &Path, bytes: Bytes) -> Attempt<bool> {
     match client.put_opts(path, bytes.into(), PutMode::Create.into()).await {
         Ok(_) => Ok(true),
-        // `AlreadyExists` wraps either a failed precondition, which proves that the object exists,
-        // or a 409, which does not.
+        // `object_store` reports both HTTP 412 (Precondition Failed) and 409 (Conflict) as
+        // `AlreadyExists`. A 412 proves that the object exists. A 409 does not, so check with a
+        // HEAD request.
         Err(object_store::Error::AlreadyExists { source, .. }) => {
             let exists = source.is::<object_store::Error>() || client.head(path).await.is_ok();
             if exists { Ok(false) } else { Err(Failure::Conflict) }
@@ -124,7 +126,8 @@ async fn put(client: &dyn ObjectStore, path: &Path, bytes: Bytes) -> Attempt<boo
     }
 }
 
-/// Reads an object or a range of it. Without `requests` there is no timeout.
+/// Reads an object or a byte range of it. `requests` supplies the timeouts; if it is `None`, the
+/// read has no timeout.
 async fn get(
     client: &dyn ObjectStore,
     path: &Path,

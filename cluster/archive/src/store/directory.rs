@@ -1,7 +1,8 @@
-//! Creates an object in a directory, with the owner and the permissions of the archive's header.
+//! Creates the files of an archive that is stored in a local directory. Each file gets the owner
+//! and the permissions of the archive's header file.
 //!
-//! Commands of other users, such as root, add edits too. Whatever their umask, the archiver must be
-//! able to read those from the moment they exist.
+//! Commands that are run by other users, such as root, also add manifest edits to the archive.
+//! Whatever their umask, the archiver must be able to read these files from the moment they exist.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_credentials_need_the_url_parameter() {
+    fn aws_instance_credentials_are_used_only_if_the_archive_url_asks_for_them() {
         let accepts = |builder, url: &str| configure(builder, &url.parse().expect("a URL")).is_ok();
         let key = AmazonS3Builder::new().with_access_key_id("key");
         assert!(!accepts(AmazonS3Builder::new(), "s3://b") && !accepts(key.clone(), "s3://b"));

@@ -9,8 +9,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use crate::error::{Error, Result};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// AWS profile settings that are not supported. With one of them, the profile selects an identity
-/// other than that of its access keys.
+/// The AWS profile settings that Quorate does not support. A profile that has one of them stands
+/// for a different AWS identity than its access keys do.
 const UNSUPPORTED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "credential_process"];
 
 fn read(file: Option<String>) -> Result<String> {

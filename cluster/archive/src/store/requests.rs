@@ -21,8 +21,8 @@ const MIN_RATE: u64 = 1 << 10;
 const LARGE_BYTES: u64 = 64 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// The number of attempts for a throttled or conflicting request. With the pauses and the client's
-/// own retries, they take about two minutes.
+/// The number of attempts for a request that S3 throttles or answers with 409 Conflict. Including
+/// the pauses and the S3 client's own retries, these attempts take about two minutes.
 const THROTTLED_ATTEMPTS: u32 = 14;
 const BROKEN_ATTEMPTS: u32 = 4;
 
@@ -85,7 +85,8 @@ impl Requests {
     }
 
     /// Runs a request that transfers `bytes` and reports no progress while it runs. Its timeout is
-    /// `silence` plus the expected transfer time.
+    /// the expected transfer time plus `self.silence`, the time for which any request may make no
+    /// progress.
     pub async fn limit<T>(
         &self,
         bytes: u64,

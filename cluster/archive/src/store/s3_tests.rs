@@ -98,7 +98,7 @@ impl Server {
 static RATE: AtomicU64 = AtomicU64::new(128 << 10);
 
 #[test]
-fn create_retries_409_and_treats_412_as_name_taken() {
+fn s3_create_retries_409_and_treats_412_as_name_taken() {
     let server = Server::start(&[200, 409, 200, 412, 403].map(Reply::Status), &RATE);
     let create = || server.bucket.create("layers/1", BODY.into());
     assert_eq!([create(), create(), create()], [Ok(true), Ok(true), Ok(false)]);

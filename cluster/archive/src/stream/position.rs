@@ -10,9 +10,9 @@ use super::Positions;
 
 /// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero.
 ///
-/// A rollback only removes the end of a journal, and a later commit gets another timestamp. Equal
-/// heads therefore mean equal sets of commits. Before cluster version 3 heads are not recorded, and
-/// the map is empty.
+/// Heads detect a data directory that was rolled back to an older copy. A rollback only removes the
+/// end of a journal, and a later commit gets another timestamp, so equal heads mean equal sets of
+/// commits. Before cluster version 3 heads are not recorded, and the map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JournalHeads(BTreeMap<JournalId, Timestamp>);
 
@@ -25,7 +25,8 @@ impl JournalHeads {
         self.0.get(&journal).copied()
     }
 
-    /// Moves a journal's head to its next commit. Does nothing if heads are not recorded.
+    /// Records `tau_commit` as the timestamp of the journal's last commit (its head). Does nothing
+    /// if heads are not recorded.
     pub fn advance(&mut self, journal: JournalId, tau_commit: Timestamp) {
         if let Some(head) = self.0.get_mut(&journal) {
             *head = tau_commit;
@@ -57,8 +58,8 @@ pub struct StreamPosition {
     pub positions: Positions,
     /// The last commit that the stream's reader (the archive or a standby) has received.
     pub last_commit: Option<(TransactionId, Timestamp)>,
-    /// The timestamp of each journal's last commit as of `watermark`. These identify the history
-    /// that the position belongs to; see [`crate::history`].
+    /// The timestamp of each journal's last commit as of `watermark`. They are used to detect a
+    /// position that comes from a diverged copy of the cluster; see [`crate::history`].
     pub heads: JournalHeads,
 }
 
@@ -72,9 +73,9 @@ struct JsonPosition {
 }
 
 /// The last field of a `StreamPosition` in its postcard encoding. The first two variants encode
-/// like the `Option` that cluster version 2 stores here. The journals' last commit timestamps
-/// (heads) are in a third variant: they could not be added as an optional trailing field, because
-/// positions are stored inside other types.
+/// exactly like the `Option` that cluster version 2 stores in this field. The third variant adds
+/// the timestamp of each journal's last commit (its head). The heads could not be appended as an
+/// optional trailing field instead, because positions are embedded in other serialized types.
 #[derive(Serialize, Deserialize)]
 enum PostcardCommits {
     None,
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_position_without_journal_heads_encodes_as_in_cluster_version_2() {
+    fn stream_position_without_last_commit_timestamps_encodes_as_in_cluster_version_2() {
         for position in samples(&JournalHeads::default()) {
             let StreamPosition { watermark, positions, last_commit, .. } = position.clone();
             let old = Version2 { watermark, positions, last_commit };
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_position_round_trips_with_and_without_journal_heads() {
+    fn stream_position_round_trips_with_and_without_last_commit_timestamps() {
         let heads = [(JournalId(0), Timestamp(300)), (JournalId(1), Timestamp::ZERO)];
         for heads in [JournalHeads::default(), JournalHeads::from_iter(heads)] {
             let sent = samples(&heads);

@@ -37,8 +37,9 @@ impl Node {
         node
     }
 
-    /// Advances the commit timestamps by `shown` seconds and the monotonic clock by `elapsed`
-    /// seconds, and runs the archiver.
+    /// Advances the cluster's commit timestamps by `shown` seconds and the monotonic clock by
+    /// `elapsed` seconds, and runs the archiver. A difference between the two simulates a jump of
+    /// the wall clock.
     fn tick(&mut self, shown: u64, elapsed: u64) {
         let shape = ClusterShape { version: self.version, ..ClusterShape::default() };
         self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
@@ -77,7 +78,7 @@ impl Node {
 }
 
 #[test]
-fn forward_clock_jump_expires_nothing_across_a_restart() {
+fn forward_clock_jump_expires_no_backups_across_a_restart() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         for age in [2, 18] {
             let mut node = Node::new(version);
@@ -103,7 +104,7 @@ fn forward_clock_jump_expires_nothing_across_a_restart() {
 }
 
 #[test]
-fn forward_clock_jump_expires_nothing_without_a_restore_pin() {
+fn forward_clock_jump_expires_no_backups_even_if_no_restore_is_running() {
     let mut node = Node::new(ClusterVersion::V3);
     node.run(18, STEP);
     let first = node.first();

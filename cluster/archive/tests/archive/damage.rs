@@ -130,8 +130,9 @@ impl Sample {
             let is_nearer = |(other, other_at): &(Target, Timestamp)| {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
-            // If the edit that created a named snapshot is lost, its time is unknown, so the
-            // nearest time cannot be checked.
+            // The nearest restorable time that the error offers cannot be checked for a named
+            // snapshot if a manifest edit is lost, because the snapshot's own time may have been
+            // lost with that edit.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -146,7 +147,7 @@ impl Sample {
 }
 
 #[test]
-fn restore_with_any_object_damaged_is_exact_or_names_the_nearest_time() {
+fn restore_from_damaged_archive_gives_correct_rows_or_names_the_nearest_restorable_time() {
     for sample in VERSIONS.map(Sample::new) {
         let (all, mut refusals) = (sample.targets.len(), 0);
         for (name, how) in sample.corruptions() {
@@ -171,7 +172,7 @@ fn restore_with_any_object_damaged_is_exact_or_names_the_nearest_time() {
 }
 
 #[test]
-fn named_snapshots_restore_without_any_edit_or_checkpoint() {
+fn named_snapshots_restore_after_all_manifest_edits_and_checkpoints_are_lost() {
     let sample = Sample::new(ClusterVersion::V3);
     for folders in [&["edits"][..], &["checkpoints"], &["edits", "checkpoints"]] {
         let store = sample.store.copy();
@@ -187,7 +188,7 @@ fn named_snapshots_restore_without_any_edit_or_checkpoint() {
 }
 
 #[test]
-fn named_snapshot_survives_deletion_of_its_edit_and_later_ones() {
+fn named_snapshot_survives_deletion_of_its_manifest_edit_and_later_ones() {
     let sample = Sample::new(ClusterVersion::V3);
     let (name, at) = (Target::Name("last".to_owned()), sample.database.now);
     open(&sample.store).create_snapshot("last", at).expect("created");
@@ -199,7 +200,7 @@ fn named_snapshot_survives_deletion_of_its_edit_and_later_ones() {
 }
 
 #[test]
-fn deleted_last_edits_are_detected_by_orphaned_layer_files() {
+fn deletion_of_the_last_manifest_edits_is_detected_from_orphaned_archive_files() {
     let sample = Sample::new(ClusterVersion::V3);
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));
     while open(&sample.store).resolve(&Target::Latest) == Ok(sample.database.now) {
@@ -209,7 +210,7 @@ fn deleted_last_edits_are_detected_by_orphaned_layer_files() {
 }
 
 #[test]
-fn scrubber_detects_and_repairs_any_object() {
+fn archive_scrubber_detects_and_repairs_damage_to_any_object() {
     for mut sample in VERSIONS.map(Sample::new) {
         for (name, how) in sample.corruptions() {
             let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
@@ -240,7 +241,7 @@ fn scrubber_detects_and_repairs_any_object() {
 }
 
 #[test]
-fn new_archiver_continues_after_a_lost_edit_and_keeps_restorable_times() {
+fn new_archiver_continues_after_a_lost_manifest_edit_and_keeps_restorable_times() {
     for mut sample in VERSIONS.map(Sample::new) {
         let mut corruptions = sample.corruptions();
         corruptions.retain(|(name, how)| {
@@ -263,8 +264,9 @@ fn new_archiver_continues_after_a_lost_edit_and_keeps_restorable_times() {
             for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
                 assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
             }
-            // Times after the lost edit may be restorable again. Any that restores must have the
-            // right rows, which `restore` asserts.
+            // After the new archiver has taken over, some times after the lost manifest edit may be
+            // restorable again. A restore may be refused, but if it succeeds it must give the right
+            // rows, which `restore` asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
                 assert!(matches!(

@@ -1,5 +1,5 @@
-//! A cluster to archive: journals in memory, real storage, and an independent model of every state
-//! it has had.
+//! A simulated cluster for the archive tests. It has in-memory journals, real storage, and an
+//! independent model of its rows at every timestamp.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -129,7 +129,8 @@ impl Database {
         Database::on(Arc::new(MemoryEngine::new()), START, State::new())
     }
 
-    /// A database on an engine that holds `state`.
+    /// Creates a test database over `engine`. `state` is the model of the rows that `engine`
+    /// already holds at `now`.
     pub fn on(engine: Arc<dyn KvEngine>, now: Timestamp, state: State) -> Database {
         let storage = Storage::open(engine, StorageOptions::default()).expect("opens");
         let (journals, pending) = Default::default();

@@ -1,5 +1,5 @@
-//! Archives of format 1 stay readable. `UPDATE_GOLDEN=1` writes one that is missing; existing ones
-//! never change.
+//! Tests that stored sample archives of format 1 stay readable. With `UPDATE_GOLDEN=1`, the test
+//! creates a sample that is missing; existing samples are never changed.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The archive's real code against a model of the database, on a store that fails.
+//! Tests that run the archive's production code against a model of the database, on an object store
+//! with injected failures.
 
 mod clock;
 mod damage;

@@ -51,7 +51,7 @@ fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
 }
 
 #[test]
-fn idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
+fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let (mut clock, mut scrubber) = (ExpiryClock::default(), Scrubber::default());
     let (before, mut scrub_at) = (*store.requests.lock(), Duration::ZERO);
@@ -66,7 +66,8 @@ fn idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
             scrub_at = now + scrubber.run(archiver.archive()).expect("checks");
         }
     }
-    // This store counts each deleted object as a request.
+    // The test store counts each deleted object as a request of its own, so this number includes
+    // one request per deleted object.
     let requests = *store.requests.lock() - before;
     assert!(requests < 2_500, "{requests}");
     idle(&mut database, 1);
@@ -98,7 +99,7 @@ fn idle_archiver_detects_a_missing_file_and_its_own_replacement() {
 }
 
 #[test]
-fn idle_archive_is_extended_before_a_clock_change_and_always_at_cluster_version_2() {
+fn archiver_records_idle_time_before_a_clock_change_and_without_delay_at_cluster_version_2() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

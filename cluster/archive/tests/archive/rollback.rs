@@ -91,8 +91,9 @@ fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
     }
 }
 
-/// The archive starts at cluster version 2, so it records each journal's last commit timestamp only
-/// after the upgrade below.
+/// The archive in this test starts at cluster version 2, which does not record each journal's last
+/// commit timestamp. The test upgrades it to version 3, which does, and the rollback is detected
+/// from those timestamps.
 #[test]
 fn rollback_that_keeps_the_last_commit_but_loses_an_earlier_one_is_refused() {
     let random = &mut StdRng::seed_from_u64(1);

@@ -1,5 +1,5 @@
-//! One scenario for each hazard: node-local state, gaps, idle time, damage, races and interrupted
-//! restores.
+//! Scenario tests of the archive, one for each hazard: rows that must not be archived, gaps, idle
+//! time, damage, races and interrupted restores.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ fn folder() -> TempDir {
 }
 
 #[test]
-fn range_tombstone_deletes_older_rows_from_every_later_image() {
+fn range_tombstone_deletes_older_rows_from_restores_to_any_later_time() {
     let mut fixture = Fixture::new();
     for rounds in [0, 1, 3, 40] {
         fixture.run(2, 10, 1);
@@ -86,7 +86,7 @@ fn range_tombstone_deletes_older_rows_from_every_later_image() {
 }
 
 #[test]
-fn state_of_nodes_and_sessions_is_dropped_from_logs_and_snapshots() {
+fn backup_excludes_the_state_of_nodes_and_sessions() {
     let row =
         |(table, index, tag)| Bytes::from([&prefix(TableId(table), index)[..], &[tag]].concat());
     let mut kept =
@@ -282,7 +282,7 @@ fn archive_pin_racing_with_expiry_keeps_its_data_or_is_refused() {
 }
 
 #[test]
-fn interrupted_restore_keeps_its_pin_and_resumes() {
+fn interrupted_restore_keeps_its_data_from_expiring_and_resumes() {
     let mut fixture = Fixture::new();
     let large = (0..40)
         .map(|number| (Bytes::from(vec![0, 0, 9, 9, number]), Bytes::from(vec![number; 100_000])));
@@ -363,7 +363,7 @@ fn clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
 }
 
 #[test]
-fn clone_retries_a_commit_during_an_outage_of_its_base() {
+fn clone_retries_applying_a_commit_while_its_source_archive_is_unavailable() {
     let fixture = Fixture::new();
     let (archive, at) = (fixture.open(), fixture.database.now);
     archive.pin("c", PinKind::Clone, at).expect("pinned");

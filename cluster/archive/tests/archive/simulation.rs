@@ -20,7 +20,8 @@ use crate::store::{Fault, TestStore};
 const DAYS: u64 = 40;
 const HOUR_SECONDS: u64 = 3_600;
 const MAX_CLONES: usize = 3;
-/// Upper bounds for the size of a day's log with its snapshots, and of the layers of one pin.
+/// The archive sizes that the test allows: for one day of changes and snapshots, and for the data
+/// that one named snapshot or clone keeps from expiring.
 const BYTES_PER_DAY: u64 = 6_000;
 const BYTES_PER_PIN: u64 = 14_000;
 

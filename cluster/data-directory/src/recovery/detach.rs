@@ -1,5 +1,5 @@
-//! The recovery behind `quorate cluster detach`, which turns a copy of one member's data directory
-//! into a single-node cluster.
+//! The quorum recovery that `quorate cluster detach` runs to turn a copy of one member's data
+//! directory into a single-node cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,19 +12,21 @@ use storage::Storage;
 
 use super::{Order, Progress, Record, log_failed, open_log, survey};
 
-/// The recovery that the next start of a detached copy will run.
+/// The planned quorum recovery that turns a copied data directory into a single-node cluster. The
+/// node runs it at its next start.
 pub struct DetachRecovery {
     record: Record,
-    /// The directory has every commit up to this timestamp.
+    /// The copied data directory contains every commit up to this timestamp.
     pub complete_until: Timestamp,
-    /// The number of commits after `complete_until` in the copy's journals. They may depend on
-    /// commits that the copy lacks.
+    /// The number of commits in the copied journals that are later than `complete_until`, the time
+    /// up to which all of them are complete. These commits may depend on others that the copy
+    /// lacks.
     pub later_commits: u64,
 }
 
 impl DetachRecovery {
-    /// Plans the recovery that removes `peers` from a copied directory. Returns `None` if that
-    /// recovery has already begun.
+    /// Plans the quorum recovery by which a copied data directory drops `peers`, the other nodes of
+    /// the original cluster. Returns `None` if that recovery has already begun.
     pub fn prepare(
         directory: &Path,
         identity: &Identity,
@@ -66,9 +68,9 @@ impl DetachRecovery {
         Ok(Some(DetachRecovery { record, complete_until: cut, later_commits }))
     }
 
-    /// Stores the recovery, so that the next start runs it. The directory must already have its own
-    /// cluster id; otherwise the node would tell the original cluster's members that they were
-    /// removed.
+    /// Stores the recovery plan in the directory, so that the node carries it out at its next
+    /// start. The directory must already have been given a cluster id of its own; otherwise the
+    /// node would tell the original cluster's members that they were removed.
     pub fn store(&self, directory: &Path) -> Result<(), Exit> {
         self.record.write(directory)
     }

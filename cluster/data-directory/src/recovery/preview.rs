@@ -1,5 +1,5 @@
-//! Computes the plan of `quorate cluster recover` and its data loss from the running survivors'
-//! state. Changes nothing.
+//! The preview of `quorate cluster recover`: computes the recovery plan and the resulting data loss
+//! from the state of the surviving nodes while they run. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,15 +23,16 @@ use super::{call, to_json};
 pub struct Preview {
     pub lost: BTreeSet<u32>,
     pub survivors: BTreeSet<u32>,
-    /// `None` if the survivors have every acknowledged commit.
+    /// The commits that the recovery may lose. `None` if the surviving nodes have every
+    /// acknowledged commit.
     pub data_loss: Option<DataLoss>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DataLoss {
-    /// Every commit up to this time is kept.
+    /// The recovery keeps every commit up to this time.
     pub complete_until: WallTime,
-    /// The number of commits after `complete_until` that the surviving nodes have.
+    /// The number of commits in the surviving nodes' journals that are later than `complete_until`.
     pub later_commits: u64,
     pub journals: Vec<JournalSource>,
 }
@@ -47,7 +48,8 @@ pub struct JournalSource {
 #[derive(Clone, Serialize, Deserialize)]
 struct PreviewRequest {
     lost: BTreeSet<u32>,
-    /// The node reports how many of its commits are after this timestamp.
+    /// The responding node must count the commits in its journals that are later than this
+    /// timestamp, because the recovery may drop them.
     above: Timestamp,
 }
 
@@ -191,8 +193,8 @@ async fn data_loss(
     })
 }
 
-/// Computes the plan. Fails if the survivors still have a quorum, disagree on the members, or lack
-/// some rows.
+/// Computes the recovery plan from the surviving nodes' states. Fails if the survivors still have a
+/// quorum, disagree on the cluster's members, or together lack some of the rows.
 fn check(
     all: &BTreeMap<u32, SurvivorState>,
     lost: &BTreeSet<u32>,

@@ -1,5 +1,5 @@
-//! Detects that a running node has to rejoin: its files are corrupt, or it has created a cluster by
-//! mistake.
+//! Detects that a running node must discard its data and join its cluster again as a new node:
+//! because its files are corrupt, or because it has created a separate cluster by mistake.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -41,7 +41,8 @@ impl Monitor<'_> {
         Candidate { options: self.options, directory: self.directory, network, nodes }
     }
 
-    /// Turns the failure of a running member into a rejoin, if corrupt files have caused it.
+    /// Handles the failure of a running node. If corrupt files have caused it, tries to discard the
+    /// node's data and rejoin the cluster under a new id.
     pub async fn after_failure(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         let Monitor { member, directory, .. } = *self;
         let has_raft_stopped = matches!(
@@ -56,8 +57,9 @@ impl Monitor<'_> {
         {
             return exit;
         }
-        // Stop answering recovery and replacement requests. Otherwise another corrupt node could
-        // discard its data on the assumption that this node's log is intact.
+        // Stop answering the RPCs by which other nodes check that this node's journals are running,
+        // or ask to discard their data. Otherwise another corrupt node could discard its data on
+        // the assumption that this node's log is intact.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
         // Stop the journals first. The other nodes must elect new leaders before they can answer
@@ -72,8 +74,9 @@ impl Monitor<'_> {
         if restart.code == Code::Restart { restart } else { exit }
     }
 
-    /// Resolves when a running node must rejoin, with the `Exit` that restarts it. Sleeps while the
-    /// node has no peers.
+    /// Waits until this running node must discard its data and join the cluster again, and returns
+    /// the `Exit` that restarts it for that purpose. While the node has no peers, it waits only for
+    /// a `Claim` from another cluster.
     pub async fn watch(&self) -> Exit {
         let membership = self.member.membership();
         let mut changes = membership.subscribe();
@@ -126,9 +129,10 @@ impl Monitor<'_> {
                 claim.cluster_id
             );
             let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
-            // Ignore a claim on this node's address if this node was created as a standby and the
-            // claim comes from a primary. A new standby cluster may legitimately reuse the address
-            // of a dead node of its primary.
+            // Another cluster has reported that this node's address belongs to one of its members.
+            // Ignore that if this node was created as a standby and the other cluster is a primary:
+            // a new standby cluster may legitimately reuse the address of a dead node of its
+            // primary.
             let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
             if is_new
                 && has_same_role
@@ -147,17 +151,18 @@ impl Monitor<'_> {
         std::future::pending().await
     }
 
-    /// Sends a [`Claim`] to any node of another cluster that answers at the address of an
-    /// unreachable member.
+    /// Looks for a member's address at which a node of another cluster answers instead of the
+    /// member. Sends that node a [`Claim`], which tells it that its address belongs to this
+    /// cluster.
     async fn claim_addresses(&self) -> std::convert::Infallible {
         let membership = self.member.membership();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
-            // A node that runs on a copied directory sends no `Claim`. It runs under another
-            // cluster id, so it would treat the original cluster's nodes as foreign and claim their
-            // addresses.
+            // A node that runs on a copied data directory must not tell other nodes that their
+            // addresses belong to its cluster. It runs under another cluster id, so it would
+            // mistake the original cluster's nodes for foreign nodes at its members' addresses.
             let is_original = self.directory.provenance == Provenance::Original;
             for absent in
                 nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))
@@ -197,7 +202,7 @@ async fn send_claim(config: &TransportConfig, claim: Claim) {
     }
     let anonymous = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
     let body = serde_json::to_vec(&claim).expect("plain data").into();
-    // A failure is retried in the next round.
+    // The result is ignored, because the caller sends the claim again at its next periodic check.
     let _ =
         transport::call_before_join_over(&anonymous, None, &claim.address, body, CHECK_INTERVAL)
             .await;

@@ -42,8 +42,9 @@ const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
 /// slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// If this node's clock is this far behind another node's, it steps forward instead of slewing. A
-/// step must be large enough for the other nodes to notice it.
+/// If this node's clock is at least this far behind another node's, it steps forward instead of
+/// slewing. Smaller differences are slewed, because the other nodes might not notice so small a
+/// step.
 const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
@@ -51,8 +52,8 @@ const DEAD_BAND: i64 = MILLISECOND / 20;
 /// The kernel's clock error bound is used only if probing the peers gives an uncertainty above
 /// this, as it does between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
-/// SQL's time of day is cluster time minus its offset from the wall clocks. That offset is updated
-/// only when it has changed by more than this.
+/// The time of day that SQL shows is cluster time minus the offset by which cluster time is ahead
+/// of the wall clocks. That offset is updated only when it has changed by more than this.
 const TIME_OF_DAY_STEP: i64 = 10 * MILLISECOND;
 /// With correct clocks, a timestamp in a journal (such as a ceiling) is at most this far ahead of
 /// the present.
@@ -64,7 +65,8 @@ const _: () = assert!(LEASE < PEER_EXPIRY);
 #[derive(Clone, Copy, Debug)]
 pub struct Local {
     pub counter: i64,
-    /// The wall clock minus the counter.
+    /// The wall-clock time minus the reading of the machine's hardware time counter, in
+    /// nanoseconds.
     pub wall: i64,
     pub kernel_error: Option<i64>,
 }
@@ -121,8 +123,9 @@ impl Estimator {
         (self.clock, self.source) = (offset, Source::Measured);
     }
 
-    /// Steps the clock to the journals' highest timestamp if that is far ahead, which happens if
-    /// the wall clocks were set back while all nodes were down.
+    /// Steps this node's clock forward to `floor`, the highest timestamp in the journals, if that
+    /// is far ahead of all known clocks. This happens if the wall clocks were set back while all
+    /// nodes were down.
     pub fn observe_floor(&mut self, floor: i64, now: i64) {
         let peers =
             self.peers.values().map(|peer| peer.translate(peer.report.bounds.high, now).high);
@@ -162,7 +165,8 @@ impl Estimator {
         self.is_settled
     }
 
-    /// Steers the clock and computes new bounds.
+    /// Adjusts this node's clock towards those of its peers, and computes new bounds on cluster
+    /// time.
     pub fn update(&mut self, local: Local, voters: &[u32]) -> Calibration {
         let now = local.counter;
         self.peers.retain(|_, peer| now - peer.sent < PEER_EXPIRY);
@@ -181,13 +185,15 @@ impl Estimator {
         peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
         let mut bounds = own;
-        // If this node takes its time from a trusted wall clock, skip the peers that do so too:
-        // such nodes need not wait for each other.
+        // Compare this node's bounds on cluster time with each peer's. Skip a peer if both it and
+        // this node take their time from a trusted wall clock, because two such nodes need not
+        // allow for each other's clocks.
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
-            // If the peer's bounds do not overlap ours, a clock step is in progress. Widen our
-            // bounds to include the peer's until it ends.
+            // If the peer's bounds on cluster time do not overlap this node's, one of the two
+            // clocks has just stepped. Widen this node's bounds to include the peer's until they
+            // overlap again.
             if peer.latest.high < own.low {
                 bounds.low = bounds.low.min(peer.earliest.low);
             }
@@ -224,7 +230,9 @@ impl Estimator {
         self.peers.iter().map(observe).collect()
     }
 
-    /// Bounds on the median of a value over the voters; `None` without a majority.
+    /// Computes lower and upper bounds on the median of one value over all voters. `own` is this
+    /// node's value, and `value` gives a peer's. Returns `None` unless the value is known for a
+    /// majority of the voters.
     fn quorum(
         &self,
         voters: &[u32],
@@ -312,16 +320,17 @@ impl Estimator {
         let middle = median.middle();
         let pull = middle.clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND) - middle;
         self.clock += (middle + pull.clamp(-limit, limit) - self.clock).clamp(-limit, limit);
-        // If this node's clock is outside the median's bounds by at most `PEER_STEP`, jump towards
-        // them. That is safe, because moving towards the median without crossing it changes no
-        // other node's bounds.
+        // If this node's clock is outside the bounds on the voters' median clock by at most
+        // `PEER_STEP`, jump towards those bounds instead of slewing. That is safe, because moving
+        // towards the median without crossing it changes no other node's bounds on cluster time.
         let nearest = self.clock.clamp(median.low - limit, median.high + limit);
         if (nearest - self.clock).abs() <= PEER_STEP {
             self.clock = nearest;
         }
     }
 
-    /// The error bound of this machine's wall clock, if there is one to rely on.
+    /// The error bound of this machine's wall clock: the one that the operator declared, or else
+    /// the kernel's. `None` if neither can be relied on.
     fn trusted_error(&self, local: Local, measured: Option<Bounds>) -> Option<i64> {
         if let Some(error) = self.declared_error {
             return ((local.wall - self.clock).abs() <= JUMP_LIMIT + 2 * error).then_some(error);
@@ -332,9 +341,9 @@ impl Estimator {
             .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
     }
 
-    /// Computes this node's clock bounds from the peers that have a trusted wall clock, so that the
-    /// bounds agree with all of those peers. Also returns when the latest probe of such a peer was
-    /// sent.
+    /// Derives this node's bounds on cluster time from the peers that have a trusted wall clock, so
+    /// that the bounds agree with all of those peers. Also returns the time at which this node last
+    /// sent a probe to one of them.
     fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
         let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;
@@ -364,9 +373,10 @@ impl Estimator {
     /// Checks whether the peers' wall clocks disprove this node's `--max-clock-offset`. If so,
     /// returns the contradicting nodes, each with how far its wall clock is ahead of this node's.
     ///
-    /// Those nodes count only if they agree with each other and outnumber the nodes that agree with
-    /// this one, so that two groups cannot both be declared wrong. `own_votes` is how much this
-    /// node itself counts: a starting node passes zero, so that running nodes win a tie.
+    /// The contradicting nodes count only if they agree with each other and outnumber the nodes
+    /// that agree with this one, so that two groups cannot both be declared wrong. `own_votes` is
+    /// the weight of this node's own clock in that comparison. A starting node passes zero, so that
+    /// running nodes win a tie.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

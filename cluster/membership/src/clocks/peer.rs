@@ -49,10 +49,10 @@ impl Bounds {
         (low <= high).then_some(Bounds { low, high })
     }
 
-    /// Computes the bounds that at least `count` of the intervals in `all` support: `count`
-    /// intervals lie entirely at or above the result's `low`, and `count` lie entirely at or below
-    /// its `high`. The tightest such bounds are returned, or `None` if there are fewer than `count`
-    /// intervals. If `count` is a majority, the result contains the median.
+    /// Computes bounds on the median from the intervals in `all`, each of which encloses one node's
+    /// value. The result's `low` is the `count`-th highest lower bound, and its `high` is the
+    /// `count`-th lowest upper bound. If `count` is a majority of the nodes, the result contains
+    /// the median of their values. Returns `None` if there are fewer than `count` intervals.
     pub fn of_quorum(all: &[Bounds], count: usize) -> Option<Bounds> {
         let (mut lows, mut highs): (Vec<_>, Vec<_>) =
             all.iter().map(|one| (one.low, one.high)).unzip();
@@ -72,8 +72,9 @@ pub enum Source {
     /// The node takes its time from its own wall clock, whose error bound comes from the operator
     /// or the kernel.
     Wall,
-    /// Like `Wall`, but for a node that runs a binary of cluster version 1. Such a node reports its
-    /// raw wall clock, even after a clock jump that its timestamps have not followed.
+    /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
+    /// Unlike with `Wall`, it reports the raw wall clock, even after a clock jump that its
+    /// timestamps have not followed.
     LegacyWall,
 }
 
@@ -85,7 +86,8 @@ pub struct Report {
     /// Whether the node advertises a loopback address.
     pub is_loopback: bool,
     pub wall: i64,
-    /// The error bound of `wall` that the operator declared, or zero.
+    /// The error bound of the node's wall clock (`wall`) that the operator declared with
+    /// `--max-clock-offset`, or zero if there is none.
     pub wall_error: i64,
     pub source: Source,
     /// The reading of the reporting node's own clock. Cluster time is the median of the voters'
@@ -152,8 +154,8 @@ impl Peer {
         if self.shares_counter {
             return Bounds::exact(offset);
         }
-        // Allow for drift since the probe, and for one second's worth of slew, which a node may
-        // apply in a single update.
+        // Widen the bounds by how far the peer's clock may have drifted since the probe. Add one
+        // second's worth of slewing, because a node may apply that much in a single update.
         let error = drift(now - self.sent, OSCILLATOR_PPM + SLEW_PPM) + drift(SECOND, SLEW_PPM);
         let Bounds { low, high } = self.counter_offset;
         Bounds { low: low + offset, high: high + offset }.widened(error)

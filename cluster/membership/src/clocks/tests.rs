@@ -23,7 +23,8 @@ enum Daemon {
     /// Models systemd-timesyncd: the clock is up to 0.4 s off after each poll, yet the kernel's
     /// error bound (`maxerror`) is reset to zero.
     Timesyncd,
-    /// chrony: the clock is correct, and so is the kernel's error bound.
+    /// The machine runs chrony: its wall clock is correct, and so is the error bound that its
+    /// kernel reports.
     Chrony,
     /// The kernel reports no error bound for the clock, as with chrony without `rtcsync`, or in a
     /// container that forbids `adjtimex`.
@@ -241,7 +242,7 @@ fn kernel_clock_error_bound_is_used_across_regions_unless_disproved() {
 }
 
 #[test]
-fn only_nodes_with_agreeing_clocks_disprove_max_clock_offset() {
+fn max_clock_offset_violation_is_reported_only_if_the_other_clocks_agree() {
     for mut world in worlds(Daemon::Unsynchronized, LAN, [Some(MILLISECOND); 4]) {
         world.set_walls([HOUR, 0, 0, 0]);
         world.run(3 * SECOND);

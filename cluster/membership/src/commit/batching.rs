@@ -32,10 +32,10 @@ struct State {
     /// One sender for each commit that waits in the current batch. Dropping the sender lets its
     /// commit be submitted.
     waiting: Vec<oneshot::Sender<()>>,
-    /// Commits that are waiting or in flight.
+    /// The number of commits that are waiting for their batch or have been submitted.
     committing: usize,
-    /// The number of commits at which a batch is full: the peak of `committing` since a batch last
-    /// timed out.
+    /// The number of commits at which a batch is full. It is the highest number of concurrent
+    /// commits (`committing`) since a batch was last released by its timeout.
     batch_size: usize,
     last_latency: Duration,
     /// Whether a commit has arrived or finished since the waiting batch last polled this state.
@@ -52,7 +52,8 @@ pub struct InFlight {
 }
 
 impl CommitBatcher {
-    /// Resolves when the commit may be submitted.
+    /// Adds a commit to the current batch, and waits until the batch is released and the commit may
+    /// be submitted.
     pub async fn join(self: Arc<Self>) -> InFlight {
         let (start, mut started) = oneshot::channel();
         let is_first = {

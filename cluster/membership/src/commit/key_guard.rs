@@ -1,15 +1,15 @@
-//! The last check before the journal: every node's storage must be able to apply a transaction's
-//! keys.
+//! Checks that every node's storage can store a transaction's keys, before the transaction is sent
+//! to a journal.
 
 use protocol::key::MAXIMUM_ENCODED_KEY_BYTES;
 use protocol::transaction::{CommitRequest, Refusal};
 use storage::engine::long_keys::needs_overflow;
 
-/// Refuses a request with a key that is too long.
+/// Refuses a commit request that contains a key that is too long for some node's storage.
 ///
 /// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// returns whether a key exists. Deleting an existing oversized key is always allowed, because any
-/// node that cannot store such a key has already stopped when the key was written.
+/// returns whether a key exists. Deleting an existing oversized key is always allowed: any node
+/// that cannot store such a key has already stopped, when the key was written.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,
@@ -40,8 +40,8 @@ mod tests {
     #[test]
     fn key_is_accepted_only_if_every_node_can_store_it() {
         let (put, delete) = (Some(Bytes::new()), None);
-        // The length limit applies to the key as storage encodes it (`History`), where each zero
-        // byte takes two bytes.
+        // The length limit applies to the key after storage has encoded it, and that encoding takes
+        // two bytes for each zero byte.
         for (key, value, has_old_nodes, is_stored, passes) in [
             (vec![1; 65_000], &put, true, false, true),
             (vec![0; 40_000], &put, false, false, true),

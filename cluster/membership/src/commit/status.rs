@@ -1,14 +1,14 @@
 //! Determines the final status of a submitted commit from its transaction id alone.
 //!
-//! The lookup splits time at a *cutoff*, the current time. Storage lists every commit up to its
-//! watermark, so it answers for the time up to the cutoff. For the time after the cutoff, every
-//! shard is asked as if the transaction's snapshot were the cutoff. A shard that has not committed
-//! the transaction refuses it from then on, and so do the shard's later leaders, whose floors lie
-//! above the cutoff. The real snapshot is not after the cutoff, because a commit is reported as
-//! unknown only once its snapshot is in the past.
+//! The lookup splits time at a *cutoff*, the current time. For commits up to the cutoff it asks
+//! storage, which records every commit up to its watermark. For later commits it asks every shard,
+//! as if the transaction's snapshot were the cutoff. A shard that has not committed the transaction
+//! refuses it from then on, and so do the shard's later leaders, whose floors lie above the cutoff.
+//! The real snapshot is not after the cutoff, because a commit is reported as unknown only once its
+//! snapshot is in the past.
 //!
-//! Storage must be asked first: a shard's leader does not know what earlier leaders committed, and
-//! would record a wrong refusal.
+//! Storage must be asked first. A shard's leader does not know what earlier leaders committed, and
+//! would wrongly record such a transaction as refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +27,14 @@ use super::{AttemptIds, poll_outcome};
 /// The creation time in a transaction id comes from the system clock, which may differ from commit
 /// timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
-/// After a restore, storage resolves only the ids created at least this long after the restore
-/// point. The margin is small, so that the restored cluster can soon resolve its own commits.
+/// In a restored cluster, storage can tell whether a transaction committed only if its id was
+/// created at least this long after the restore point. The margin is small, so that the restored
+/// cluster can soon look up its own commits.
 const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
-/// Whether storage would still have an outcome record for `id` at `now`, if the transaction had
-/// committed. A restored cluster has no records up to `loaded_at`.
+/// Whether storage would still have an outcome record for transaction `id` at `now`, if the
+/// transaction had committed. `loaded_at` is the timestamp to which the cluster was restored, if it
+/// was; it has no outcome records up to that time.
 fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool {
     let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
     let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };

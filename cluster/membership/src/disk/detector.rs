@@ -42,8 +42,8 @@ const WAL: usize = 0;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
     pub health: DiskHealth,
-    /// Whether the disk is full, stalled or slow, or recently was. A node that reports this is not
-    /// made leader, so it is also set while the node starts or stops.
+    /// Whether this node should not be made a leader now. It is set while the disk is full, stalled
+    /// or slow and for a while afterwards, and also while the node starts or stops.
     pub is_on_probation: bool,
     /// The longest wait for the disk in the last ten seconds, including one that has not ended.
     pub longest_wait: Duration,
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn detector_ranks_no_disk_worse_when_all_disks_hang() {
+    fn no_disk_counts_as_worse_than_its_peers_when_all_disks_hang() {
         let nodes = &mut three();
         run(nodes, 10, |_| [writing(0), idle(), idle()]);
         for tick in 10..300 {

@@ -31,8 +31,8 @@ const TICK: Duration = Duration::from_millis(100);
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
-/// A node with a sick disk stands for election again if no live peer has been the leader for this
-/// long.
+/// A node with a full, stalled or slow disk stays out of a journal's elections, but stands again if
+/// no live peer has been the leader for this long.
 const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
 const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
 
@@ -47,13 +47,14 @@ struct Abstention {
     /// When this node began to avoid leading the journal, or when it last saw a responsive peer as
     /// the journal's leader.
     led_at: Instant,
-    /// When this node last asked for a transfer of its leadership, and the task that runs its first
-    /// such request.
+    /// When this node last asked to give up the journal's leadership, and the task that runs the
+    /// initial leader transfer.
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
-/// Chooses the voter to transfer leadership to, preferring one that has caught up and then the
-/// lowest `rank`. Returns `None` unless `rank` is `Some` for a majority of the voters.
+/// Chooses the voter to which a leader with an unhealthy disk transfers its leadership. `rank` is
+/// `Some` for the nodes that have a better disk. A caught-up voter is preferred, and then the
+/// lowest `rank`. Returns `None` unless a majority of the voters have a better disk.
 fn successor<R: Ord>(status: &GroupStatus, rank: impl Fn(u64) -> Option<R>) -> Option<u64> {
     let voters = || status.members.iter().filter(|member| member.is_voter);
     let ranked = voters().filter_map(|member| {
@@ -186,14 +187,15 @@ impl DiskMonitor {
         journals.set_may_campaign(journal, now - abstention.led_at >= ABSTENTION_LIMIT);
         match &mut abstention.step_down {
             _ if !is_leader => {}
-            // Use a planned leader transfer, which hands over the row locks and the conflict
-            // history, so that other nodes' transactions survive the change of leader. If the disk
-            // stays stalled, the lock service frees the locks of this node's own transactions.
+            // Step down with a planned leader transfer, which hands over the row locks and the
+            // conflict history, so that other nodes' transactions survive the change of leader. The
+            // locks of this node's own transactions are handed over too; the lock service frees
+            // them if the disk stays stalled.
             None => {
                 metrics::counter!("quorate_disk_step_downs_total").increment(1);
                 let journals = Arc::clone(journals);
-                // An error can be ignored: if this node is still the leader later, the next match
-                // arm asks it to step down again.
+                // The result of the leader transfer is ignored. If the transfer fails and this node
+                // stays the leader, a later call of this function asks it to step down again.
                 let transfer = async move { drop(journals.transfer_leader(journal, next).await) };
                 abstention.step_down = Some((now, runtime::spawn(transfer)));
             }

@@ -1,7 +1,8 @@
 //! The join request and its response.
 //!
-//! Fields marked `serde(skip)` are appended after the message in the order shown, because older
-//! binaries omit them.
+//! Fields marked `serde(skip)` are still sent. They are appended after the serialized message, in
+//! the order of their declaration, so that messages from older binaries, which lack them, can be
+//! decoded too.
 
 use bytes::Bytes;
 use protocol::ClusterVersion;
@@ -76,7 +77,8 @@ pub struct JoinResponse {
     /// Not serialized here; sent in `Reply::AcceptedWithHomes`.
     #[serde(skip)]
     pub home_regions: Vec<String>,
-    /// The active and the prepared cluster version.
+    /// The cluster's active version, and the version that it has prepared to activate. The two
+    /// differ only while an upgrade is being finalized.
     #[serde(skip)]
     pub versions: (ClusterVersion, ClusterVersion),
 }
@@ -86,8 +88,9 @@ pub(super) enum Reply {
     Accepted(JoinResponse),
     Retry(String),
     Rejected(String),
-    /// Like `Accepted`, but sent by a cluster that has home regions, and with their names. A binary
-    /// that does not support home regions cannot decode this variant, and so cannot join.
+    /// Like `Accepted`, but also carries the names of the cluster's home regions (regions that have
+    /// a shard of their own). It is sent only if the cluster has any. A binary that does not
+    /// support home regions cannot decode this variant, and so cannot join.
     AcceptedWithHomes(JoinResponse, Vec<String>),
 }
 

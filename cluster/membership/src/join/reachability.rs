@@ -13,8 +13,9 @@ use crate::ChangeError;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Rejects the join if the address has no listener or belongs to another node. If it only times
-/// out, the joining node retries.
+/// Checks that this node can connect to a joining node at its advertised `address`. Rejects the
+/// join if nothing listens there or another node answers. If the connection only times out, the
+/// error makes the joining node retry.
 pub(super) async fn check(network: &Network, own: u32, address: &str) -> Result<(), ChangeError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {

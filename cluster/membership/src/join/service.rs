@@ -124,12 +124,13 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
     )))
 }
 
-/// Chooses the id for a joining node whose certificate contains the node id `certified`.
+/// Chooses the node id for a joining node whose certificate contains the node id `certified`.
 ///
-/// `address` is where the joining node has just been reached. If the member with the same
-/// certificate had that address, the joining node is that member after losing its data, and gets a
-/// [successor id](node_id). Otherwise the result is the latest id used with the certificate, which
-/// [`assign_id`] accepts only if the node with that id has never been a voter.
+/// `address` is where the joining node has just been reached. If an existing member has the same
+/// certificate and that address, the joining node is that member after losing its data, and gets a
+/// new id that is derived from the old one (a [successor id](node_id)). Otherwise the result is the
+/// latest id used with the certificate. [`assign_id`] accepts that id only if its node has never
+/// been a voter.
 fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
     let original = node_id::original(certified);
     let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);
@@ -156,7 +157,7 @@ fn assign_id(
         snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0) + 1;
     // If a joining node repeats its request because the first response was lost, reuse its
     // membership row. A second row would leave a learner that never answers, which would block log
-    // trimming, version finalization and quorum recovery.
+    // trimming, cluster version upgrades and quorum recovery.
     let is_retried = |known: &&NodeRecord| {
         known.state == NodeState::Joining
             && known.node_addr == request.node_addr
@@ -191,7 +192,7 @@ fn assign_id(
         ));
     }
     // Rewrite the unchanged settings row too, so that this join conflicts with a concurrent
-    // finalization of a cluster version.
+    // activation of a new cluster version, which also writes that row.
     Ok((vec![request.record(node).write(), snapshot.settings.write()], node))
 }
 
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_sources_store_the_requested_rows() {
+    fn joining_node_copies_storage_only_from_nodes_that_have_its_rows() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let record = |(node, state): (u32, NodeState)| {
             let region = if node > 4 { "w" } else { "e" };
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn wiped_node_gets_a_successor_id_only_at_its_old_address() {
+    fn wiped_node_with_its_old_certificate_gets_a_new_id_only_at_its_old_address() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let admit = |holders: &[(u32, NodeState)], certified: Option<u32>, address| {
             let record =

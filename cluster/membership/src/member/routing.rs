@@ -43,7 +43,7 @@ impl DeliverySink for DeferredAdjudicators {
     }
 }
 
-/// A shard's adjudicator runs on the Raft leader of its journal.
+/// Finds the node that runs a shard's adjudicator, which is the Raft leader of the shard's journal.
 pub struct ShardLeaders {
     pub membership: Arc<Membership>,
     pub journals: Arc<Journals>,

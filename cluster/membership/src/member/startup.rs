@@ -131,7 +131,8 @@ impl Startup {
         })
     }
 
-    /// Checks this node against its peers, then opens the remaining roles.
+    /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
+    /// roles that are not running yet.
     pub async fn finish(self) -> Result<Opened, NodeError> {
         let clock_check = async {
             let Some(sync) = &self.clock_sync else { return Ok(()) };
@@ -354,10 +355,9 @@ fn journal_config(
 ) -> JournalConfig {
     let timing = journal::timing::for_round_trip(longest_round_trip)
         .with_min_election_timeout(min_election_timeout);
-    // A witness starts an election later than other nodes, because if it won it would have to
-    // transfer the leadership at once. Its election timeout is only slightly longer, because that
-    // timeout also sets the leader lease, during which the witness refuses to vote for other
-    // candidates.
+    // Give a witness a longer election timeout than other nodes, because if it won an election it
+    // would have to transfer the leadership at once. The timeout is only 1.5 times as long, because
+    // it also sets the leader lease, during which the witness refuses to vote for other candidates.
     let (election_ms, candidacy) = match identity.role {
         Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
         _ => (timing.election_ms, Candidacy::InTurn),
@@ -383,11 +383,13 @@ fn journal_config(
 async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
     let route = Route { node, class: Class::Control, service: ServiceId::Address };
     let mut shortest = None;
-    // One extra request, because the first also opens the connection.
+    // Send one request more than `ROUND_TRIPS`, because the first one also has to open the
+    // connection.
     for _ in 0..=ROUND_TRIPS {
         let begun = Instant::now();
         match network.request(route, Bytes::new(), PROBE_TIMEOUT).await {
-            // A peer that is still starting lacks the service, but its refusal is a round trip too.
+            // A peer that is still starting refuses the request, because it has not registered the
+            // service yet. The refusal measures the round trip just as well.
             Err(CallError::Refused(Refusal::NoService { .. })) => {}
             Err(CallError::Refused(_)) => break,
             _ => {}

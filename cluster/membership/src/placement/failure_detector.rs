@@ -14,8 +14,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node counts as late after this long without a response. It is longer than a heartbeat round,
-/// so that joining or missing a single round does not count.
+/// A node counts as late (unresponsive, but not yet failed) after this long without a heartbeat
+/// response. The duration is longer than a heartbeat round, so that a node does not become late
+/// just because it has newly joined or has missed a single round.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
 /// The most time that counts towards a peer's failure between two observations of the heartbeats. A
 /// longer gap means that this process itself was not running.
@@ -117,7 +118,8 @@ impl FailureDetector {
         }
     }
 
-    /// Whether the node has not answered a single heartbeat during the whole repair delay.
+    /// Whether the node has not answered a single heartbeat during `self.delay`, the time after
+    /// which a silent voter is replaced.
     pub fn is_dead(&self, node: u32) -> bool {
         self.nodes.get(&node).is_some_and(|one| one.has_failed && one.since_answer >= self.delay)
     }
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_cannot_write_fails_but_is_not_dead() {
+    fn failure_detector_marks_a_node_with_an_unwritable_disk_as_failed_but_not_dead() {
         let mut detector = detector();
         assert_eq!(after(&mut detector, 29, CannotWrite), Live);
         assert_eq!(after(&mut detector, 100, CannotWrite), Recovering);

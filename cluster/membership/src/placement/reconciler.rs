@@ -1,11 +1,12 @@
-//! The placement reconciler: moves each journal's Raft configuration towards the membership table.
+//! The placement reconciler: changes each journal's Raft configuration step by step until it
+//! matches the membership table.
 //!
 //! Every node reconciles the journals that it leads. Each step is derived from the current
 //! configuration, so a new leader continues where the old one stopped. The leader of journal 0 also
-//! removes dead nodes that are leaving or ephemeral.
+//! removes dead nodes that are being decommissioned or were started with `--ephemeral`.
 //!
-//! Every node watches the heartbeats of all others, leader or not, so an election does not restart
-//! the repair delay.
+//! Every node watches the heartbeats of all others, whether or not it is a leader. So an election
+//! does not restart the wait after which a silent voter is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::member::Context;
 use crate::quorum;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// A leaving node that is unreachable for this long counts as dead.
+/// A node that is being decommissioned counts as dead once it has been unreachable for this long.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 
 pub struct Reconciler {
@@ -172,8 +173,8 @@ impl Reconciler {
             step => step,
         };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
-        // Move leaders together only from cluster version 3 on. At earlier versions, open
-        // transactions lose their locks in a leader transfer.
+        // Gather the journals' leaders on one node only from cluster version 3 on. At earlier
+        // versions, open transactions lose their locks in a leader transfer.
         let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement.group_leader(lower).filter(|_| may_regroup);

@@ -2,9 +2,10 @@
 //! network messages between adjudicators. Each journal holds its own elections, so the leaders
 //! would otherwise end up on different nodes.
 //!
-//! A journal's leadership moves to the leader of the lowest-numbered journal, among those leaders
-//! that rank as well for this journal as its current one. Journal 0 never moves for this reason,
-//! and each journal depends only on lower-numbered ones, so the process converges.
+//! For each journal, the candidates are the leaders of the lower-numbered journals. The leadership
+//! moves to the first candidate that the placement rules rank as well as the current leader.
+//! Journal 0 never moves for this reason, and each journal depends only on lower-numbered ones, so
+//! the process converges.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +20,8 @@ use super::Placement;
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
-    /// The node that this journal should move to, given the leaders of the lower-numbered journals
-    /// in order.
+    /// Chooses the node that should lead this journal so that it shares its leader with a
+    /// lower-numbered journal. `lower` holds the leaders of the lower-numbered journals, in order.
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn new_term_or_target_restarts_the_delay_before_colocating_leaders() {
+    fn colocating_journal_leaders_waits_until_raft_term_and_target_node_are_stable() {
         let (mut regrouping, start) = (Regrouping::default(), Instant::now());
         let mut at = |seconds, term, target| {
             regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))

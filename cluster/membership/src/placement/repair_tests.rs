@@ -10,7 +10,8 @@ use super::failure_detector::Liveness::{self, Late, Live, Recovering, Silent};
 use super::{MAX_LAG_TO_VOTE, Placement, Step};
 use crate::record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
 
-/// A journal that node 1 leads. All connections stay open, as they do to a frozen machine.
+/// A test journal that node 1 leads. Connections to failed nodes stay open, as with a frozen
+/// machine, so only the heartbeats show a failure.
 struct Journal {
     nodes: Vec<NodeRecord>,
     status: GroupStatus,
@@ -89,7 +90,7 @@ fn replacement_voter_must_be_live_caught_up_and_eligible() {
 }
 
 #[test]
-fn returning_node_regains_its_vote_only_for_better_spread() {
+fn returning_node_regains_its_vote_only_if_that_spreads_voters_better() {
     let mut journal = Journal::new("abcc", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 4]);
     assert_eq!(journal.after(&[3], Live), [1, 2, 4]);

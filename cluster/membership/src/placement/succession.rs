@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::MAX_LAG_TO_LEAD;
 use crate::record::{NodeRecord, NodeState};
 
-/// A new leader keeps its leadership for at least this long, if it is allowed to lead. That is
-/// enough for a heartbeat round to show whether the previous leader is stopping.
+/// A new leader does not transfer its leadership for at least this long, unless it is not allowed
+/// to lead at all. The previous leader may have stepped down because it is stopping, and this
+/// leaves time for a heartbeat round to show that, so that the leadership is not handed back.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
 /// Chooses the node to which a stopping node transfers its leadership: the best caught-up voter
@@ -36,7 +37,7 @@ pub fn successor_at_stop(
     best.map(|one| one.node.into())
 }
 
-/// The term in which this node leads each journal, and since when.
+/// For each journal that this node leads: the Raft term of that leadership, and when it began.
 #[derive(Default)]
 pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
 
@@ -58,7 +59,9 @@ mod tests {
     use super::*;
     use crate::record::Role;
 
-    /// The successor when node 1 stops, after `change` is applied to node 2.
+    /// Test helper that returns the node to which node 1 transfers its leadership when it stops.
+    /// The cluster has nodes 1 to 3; `change` modifies node 2, and the nodes in `silent` may not
+    /// lead.
     fn successor(change: impl Fn(&mut NodeRecord), silent: &[u32]) -> Option<u64> {
         let mut nodes = [1, 2, 3].map(|node| NodeRecord { node, ..NodeRecord::default() });
         change(&mut nodes[1]);

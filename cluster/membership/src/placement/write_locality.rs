@@ -1,21 +1,24 @@
-//! Follow-the-workload leadership: finds the region that most commits come from.
+//! Finds the region that most commits come from, so that the journals' leaders can follow the
+//! workload.
 //!
-//! Journals without a home region are led from there, unless the operator has set leader regions. A
-//! leadership transfer stalls commits for about a second, so a region must dominate for a while.
-//! All nodes see the same counts and only one region can dominate, so leaders agree.
+//! Journals that are not assigned to a home region are led from that region, unless the operator
+//! has set leader regions. A leadership transfer stalls commits for about a second, so a region
+//! must make most commits for a while before it is chosen. All nodes see the same commit counts and
+//! only one region can make most commits, so all leaders choose the same region.
 
 use std::collections::{BTreeMap, VecDeque};
 
 /// The number of recent heartbeat rounds whose commit counts decide which region should lead.
 const ROUNDS: usize = 20;
-/// A region is chosen to lead the journals once it has won this many of the recent heartbeat
-/// rounds. It wins a round if it makes at least [`PERCENT`] percent of the round's commits, and at
-/// least [`COMMITS_MIN`] commits.
+/// The journals' leaders move to the region that makes most commits, once that region has won this
+/// many of the recent heartbeat rounds. A region wins a round if it makes at least [`PERCENT`]
+/// percent of the round's commits, and at least [`COMMITS_MIN`] commits.
 const ROUNDS_WON: usize = 15;
 const PERCENT: u64 = 80;
 const COMMITS_MIN: u64 = 5;
 
-/// Recent commit counts by region.
+/// Tracks which region has made most of the recent commits, so that the journals' leaders can be
+/// placed there.
 #[derive(Default)]
 pub struct WriteLocality {
     /// Each node's commit count in its last heartbeat.

@@ -89,8 +89,8 @@ impl Plan {
         }
     }
 
-    /// The number of storage hash slots whose rows would be lost, because no surviving node that
-    /// stores them can catch up from the logs that the plan has chosen.
+    /// Counts the hash slots (partitions of the rows) that the recovery would lose. A slot is lost
+    /// if no surviving node that stores it can catch up from the logs that the plan has chosen.
     pub fn missing_slots(&self, surveys: &BTreeMap<u32, Survey>, replicas: &[Replica]) -> usize {
         let can_catch_up = |replica: &&Replica| {
             let mut journals = self.sources.iter().zip(&replica.positions).enumerate();
@@ -129,8 +129,8 @@ mod tests {
         ]);
         let plan = Plan::new(&surveys);
         assert_eq!((&plan.sources[..], plan.cut, plan.term), (&[4, 2, 4][..], Timestamp(30), 2));
-        // A survivor's watermark can be later than an idle journal's last commit. The cut then
-        // moves up to the watermark.
+        // The recovery keeps all commits up to one timestamp, the cut. If a survivor's watermark is
+        // later than an idle journal's last commit, the cut moves up to that watermark.
         surveys.get_mut(&2).expect("there").watermark = Timestamp(45);
         assert_eq!(Plan::new(&surveys).cut, Timestamp(45));
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_counts_replicas_behind_the_trimmed_log_as_missing() {
+    fn quorum_recovery_counts_replicas_behind_the_trimmed_log_as_missing() {
         let mut only = survey(Role::Storage, 0, &[(1, 50, 0)]);
         only.logs[0].trimmed = Position(30);
         let surveys = BTreeMap::from([(1, only)]);

@@ -23,11 +23,11 @@ use tokio::time::{Instant, sleep, timeout};
 const DELAY: Duration = Duration::from_millis(50);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// A read is hedged after this long even if probes succeed, because the replica may be blocked on
-/// its disk.
+/// After this long without an answer, a read is also sent to a second replica even if the first
+/// replica answers liveness probes, because it may be blocked on its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
-/// A read may be hedged (also sent to a second replica) without first probing the slow replica at
-/// most once per this many reads.
+/// Limits the reads that are also sent to a second replica (hedged) as soon as the first replica is
+/// slow, without checking whether it is alive: at most one in this many reads.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
@@ -50,14 +50,14 @@ pub trait Read: Sync {
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<Self::Answer, ReadError>>;
 
-    /// Whether the replica answers an empty read.
+    /// Checks whether the replica `node` is responsive, by sending it a read of no keys.
     fn probe(&self, node: u32) -> BoxFuture<'_, bool>;
 
     fn round_trip(&self, node: u32) -> Duration;
 
     fn alternative(&self, asked: &[u32]) -> Alternative;
 
-    /// Reports that the read has stopped waiting for this replica.
+    /// Called when the read stops waiting for the replica `node`, because it was too slow.
     fn abandon(&self, node: u32);
 }
 
@@ -70,7 +70,8 @@ pub struct Budget {
 
 impl Budget {
     fn earn(&self) {
-        // The update fails only if `spent` is already zero.
+        // Each read pays back one unit of the hedging budget. The update fails only if `spent` is
+        // already zero, so the error is ignored.
         let _ = self.update(|spent| spent.checked_sub(1));
     }
 
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn budget_limits_hedges_to_a_tenth_of_reads() {
+    async fn at_most_a_tenth_of_remote_reads_are_repeated_on_a_second_replica() {
         let (read, budget) = (short(&[80, 80]), Budget::default());
         for _ in 0..1_000 {
             assert_eq!(run(&read, &budget, 0).await.ok(), Some(0));

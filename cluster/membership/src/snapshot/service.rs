@@ -36,7 +36,8 @@ impl Service for SnapshotService {
     }
 }
 
-/// A snapshot that is retained until its receiver has all of it.
+/// A snapshot of this node's storage that is being sent to another node. It is kept until that node
+/// has received all of it, so that the transfer can resume.
 struct Unfinished {
     label: Label,
     /// The snapshot from its beginning. It is never advanced: each stream reads from its own copy.
@@ -44,7 +45,7 @@ struct Unfinished {
     used_at: Instant,
 }
 
-/// The unfinished snapshots, keyed by the id of the receiving node.
+/// The storage snapshots whose transfer has not finished, keyed by the id of the receiving node.
 type Kept = Mutex<BTreeMap<u64, Unfinished>>;
 
 #[derive(Clone)]
@@ -134,8 +135,9 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
         return Err("this node does not store the requested rows".to_owned());
     }
-    // For a joining node, first wait until storage is up to date: that node needs everything that
-    // committed before it became a learner. Do not wait for a member that resyncs: it checks the
+    // If the snapshot is for a joining node, first wait until this node's storage is up to date:
+    // the joining node needs everything that committed before it became a learner. Do not wait if
+    // it is for an existing member that is replacing its outdated storage. That member checks the
     // snapshot's position itself, and there may be no quorum until it is back.
     let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
     if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {

@@ -1,9 +1,10 @@
-//! How much of a journal is kept for members that lag behind.
+//! Decides how much of a journal is kept for members that lag behind.
 //!
-//! The log is kept until every member's storage has it, up to a size limit. Beyond the limit, a
-//! lagging member must copy another node's storage ([`crate::resync`]). So entries that it needs
-//! are trimmed only once a possible source of that copy has them durably. Without such a source,
-//! the log is the member's only way to catch up, and is kept at any size.
+//! An entry is kept until every member's storage has applied it durably, unless the log exceeds its
+//! size limit. A member whose entries are trimmed must copy another node's storage
+//! ([`crate::resync`]). So even beyond the limit, an entry is trimmed only once it is durable in
+//! the storage of a node that the lagging member could copy from. Without such a node, the log is
+//! the member's only way to catch up, and is kept at any size.
 
 use protocol::journal::Position;
 
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn trim_drops_needed_entries_only_over_the_size_limit_and_with_a_resync_source() {
+    fn journal_trims_a_lagging_nodes_entries_only_over_the_size_limit_and_if_it_can_copy_storage() {
         // Each case has the members with their durable positions (this node first), the position
         // that meets the size limit, and the expected trim position.
         for (members, at_limit, expected) in [

@@ -1,5 +1,5 @@
-//! One cluster of the model: its record, its rows, one journal, and the streams that it serves from
-//! that journal.
+//! One simulated cluster in the model of replication: its replication state, its rows, a single
+//! journal, and the commit streams that it sends to standbys from that journal.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -56,10 +56,11 @@ pub struct Cluster {
     pub clock: Clock,
     pub announced: Vec<Rc<Announcement>>,
     pub fetched: Option<Fetched>,
-    /// The clusters that have reported this cluster's removal.
+    /// The other clusters that have told this cluster that it was removed as a standby.
     pub informants: BTreeSet<Uuid>,
-    /// The running hash of `journal`, the running hash of `announced`, and the hash of the whole
-    /// cluster. They are cached because hashing dominates the model checker's time.
+    /// Three cached hashes: of the field `journal`, of the field `announced`, and of the whole
+    /// cluster. The first two are updated incrementally. They are cached because hashing dominates
+    /// the model checker's time.
     pub digests: [u64; 3],
 }
 
@@ -235,7 +236,8 @@ impl Cluster {
         self.journal.push(Arc::new(JournalEntry::Transactions(vec![commit])));
     }
 
-    /// Publishes the current state. The checkpoint is left out, because it only controls journal
+    /// Publishes the cluster's current replication state for the other clusters to read. The
+    /// standby's stream position (`checkpoint`) is left out, because it only controls journal
     /// retention, which is not modelled.
     pub fn announce(&mut self) {
         let announcement =
@@ -266,10 +268,11 @@ impl Cluster {
         }
     }
 
-    /// If `peer` announces the timeline that completes this cluster's switchover, checks that the
-    /// fork at which that timeline starts is in this cluster's journal. A cluster in the model has
-    /// only one node, so it cannot lag behind its own commits: a journal that ends before the fork
-    /// was rolled back.
+    /// Checks, at the end of a switchover, that this cluster has the commit-stream position (the
+    /// *fork*) from which the new primary `peer` continues. Returns `None` if `peer` does not
+    /// announce the completion of this cluster's switchover. A cluster in the model has only one
+    /// node, so it cannot lag behind its own commits: if its journal ends before the fork, it was
+    /// rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {
@@ -285,9 +288,10 @@ impl Cluster {
         }
     }
 
-    /// Simulates one fetch from this cluster's commit stream. Reads from `from` up to the first
-    /// commit that changes the rows or the switchover marker, or else to the stream's end. A batch
-    /// that only advances the position is returned only if `to_end` is set.
+    /// Simulates a standby's request for one batch of this cluster's commit stream. The batch
+    /// starts at `from`. It ends at the first commit that changes rows or the switchover marker
+    /// (the record of a switchover in progress), or else at the end of the stream. A batch without
+    /// such a commit is returned only if `to_end` is set.
     pub fn send(
         &self,
         from: &Checkpoint,

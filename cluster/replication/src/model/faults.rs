@@ -24,7 +24,8 @@ fn summary(record: &Record) -> Summary {
     }
 }
 
-/// The global id of a cluster that has left its global database.
+/// The new global id (the id that a primary shares with its standbys) of a cluster that has left
+/// its primary and become independent.
 fn independent_id(cluster: &Cluster) -> Uuid {
     Uuid::from_u128(1_000 + cluster.id().as_u128())
 }
@@ -43,14 +44,15 @@ impl World {
         faults
     }
 
-    /// Whether a cluster accepts the messages of another.
+    /// Whether the cluster `own` accepts replication messages from the cluster `sender`.
     pub(super) fn accepts_messages(own: &Cluster, sender: &Cluster) -> bool {
         own.directory.global_id == sender.directory.global_id
             && !own.is_removed()
             && !own.directory.is_removed(sender.id())
     }
 
-    /// Gives a removed standby a global id of its own after its promotion.
+    /// Makes a standby that was removed and then promoted independent of its former primary, by
+    /// giving it a new global id (the id that a primary shares with its standbys).
     pub(super) fn leave(own: &mut Cluster) {
         let directory = Directory::new(independent_id(own)).for_new_primary(own.state.timeline());
         own.store(own.record().with_directory(directory));
@@ -59,7 +61,7 @@ impl World {
     pub(super) fn contact(&self, at: usize, to: usize) -> Option<World> {
         let (own, other) = (&self.clusters[at], &self.clusters[to]);
         let (asker, asked) = (own.record(), other.record());
-        // A primary contacts only the clusters listed in its replication record. A standby can also
+        // A primary contacts only the clusters that it has recorded as members. A standby can also
         // contact other clusters, through its `--standby-of` address.
         let is_known = asker.others().any(|one| one == other.id());
         if !is_known && asker.state.is_writable()
@@ -86,7 +88,7 @@ impl World {
         let received = if is_refused { None } else { receive(&asked, &request, check).ok()? };
         let mut answered = received.unwrap_or_else(|| asked.clone());
         if answered.state.is_writable() {
-            // A primary also adds its own cluster to its directory of member clusters.
+            // A primary also lists itself among the member clusters that it records (`directory`).
             let listed = answered.directory.observe(&summary(&answered), answered.state.timeline());
             answered.directory = listed.ok()?.unwrap_or(answered.directory);
         }

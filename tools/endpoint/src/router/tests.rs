@@ -119,7 +119,7 @@ fn former_primary_is_not_used_when_new_one_is_down() {
 }
 
 #[test]
-fn two_primaries_of_one_epoch_get_no_writes() {
+fn pool_sends_no_writes_while_two_clusters_claim_to_be_primary() {
     let mut fixture = primary_and_standby();
     fixture.report("b", 1, Primary, 2);
     fixture.report("c", 1, Primary, 2);
