@@ -1,4 +1,5 @@
-//! Reads and applies on the disk engine with a million rows of 100 bytes, and on the memory engine.
+//! Benchmarks of reading rows and applying transactions: on the disk engine with a million rows of
+//! 100 bytes, and on the memory engine.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -38,9 +38,11 @@ use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::row_cache::RowCache;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 
-/// The size at which a `Garbage` record is closed, which keeps garbage collection steps small.
+/// The size at which a record of the garbage collection queue is finished and a new one begins. The
+/// limit keeps each step of garbage collection small.
 const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
-/// The most transaction ids in one `OutcomeTimes` record.
+/// The maximum number of transaction ids in one record of `OutcomeTimes`, the key space that orders
+/// committed transactions by timestamp.
 const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
 /// The bytes reserved in a batch for the [`Applied`] record, which suffice for the default number
 /// of journals.
@@ -108,7 +110,8 @@ impl<'a> BatchBuilder<'a> {
         self.staged_changed_at
     }
 
-    /// The timestamp of the batch's last write to the lock log; zero if there is none.
+    /// The commit timestamp of the batch's last write to the lock log, which records the locks that
+    /// committed transactions held. Zero if there is no such write.
     pub fn locks_logged_at(&self) -> Timestamp {
         self.locks_logged_at
     }
@@ -202,8 +205,9 @@ impl<'a> BatchBuilder<'a> {
         if self.newest.any_changed(|key, at| at == tau && key.starts_with(&deletion.start)) {
             deletion.note_write();
         }
-        // Close the current garbage record first, so that the old versions of the deleted rows are
-        // collected before the range is purged.
+        // Finish the garbage collection record of the preceding writes first. The old versions of
+        // the deleted rows are then collected before the rows under the range tombstone are
+        // removed.
         self.close_garbage();
         deletion.store(&mut self.batch);
         Arc::make_mut(self.deletions.get_or_insert_default()).insert(Arc::new(deletion));
@@ -239,8 +243,9 @@ impl<'a> BatchBuilder<'a> {
         Ok(())
     }
 
-    /// Returns the slot of the newest version of a key that is about to be written at `tau`. If a
-    /// range tombstone covers that version, it is first replaced by a point tombstone.
+    /// Looks up the newest version of a key that is about to be written at `tau`, and returns its
+    /// position in `self.newest`. If a range tombstone has deleted that version, the version is
+    /// first replaced by a tombstone for this key alone.
     fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
         let slot = self.newest.slot_of(key, || self.cache.peek(self.engine, key))?;
         let Some(set) = &self.deletions else { return Ok(slot) };
@@ -259,7 +264,8 @@ impl<'a> BatchBuilder<'a> {
         Ok(slot)
     }
 
-    /// Moves the key's newest version to `History`.
+    /// Moves `old`, until now the key's newest version, to `History`, the key space of superseded
+    /// versions.
     fn supersede(&mut self, key: &[u8], old: &Newest) {
         let kind = [kind_of(old.value.as_ref())];
         let value = old.value.as_deref().unwrap_or_default();
@@ -275,8 +281,8 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// Writes the current `Garbage` record. All its versions were superseded at or before
-    /// `last_tau`.
+    /// Adds the pending record of the garbage collection queue to the batch. All row versions that
+    /// the record lists were superseded at or before `last_tau`.
     fn close_garbage(&mut self) {
         if !self.garbage.is_empty() {
             let key = timed_key(self.last_tau, self.records);
@@ -295,17 +301,17 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// Completes the batch with the [`Applied`] record; `applied` must have the new watermark and
-    /// positions. If the batch adds range tombstones, also returns the new set of all range
-    /// tombstones.
+    /// Completes the batch by adding the [`Applied`] record. The caller must already have set the
+    /// new watermark and journal positions in `applied`. If the batch adds range tombstones, also
+    /// returns the new set of all range tombstones.
     pub fn finish(mut self, applied: &mut Applied) -> (WriteBatch, Option<Arc<DeletionSet>>) {
         self.close_garbage();
         self.close_outcomes();
         let keys = self.newest.len();
         self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
-        // Write `Latest` after `History`, because readers may see a prefix of the batch; see
-        // `KvEngine`. Write in key order, so that each memtable insertion follows the search path
-        // of the previous one.
+        // Write the newest versions (`Latest`) after the superseded ones (`History`), because a
+        // reader may see only a prefix of the batch; see `KvEngine`. Write in key order, so that
+        // each memtable insertion follows the search path of the previous one.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());
             self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);

@@ -29,7 +29,8 @@ const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 pub struct Queue {
     space: Space,
     collected_to: Option<Bytes>,
-    /// The timestamp of the first remaining record; `None` if unknown.
+    /// The timestamp of the first record that remains in the garbage collection queue; `None` if
+    /// unknown.
     first: Option<Timestamp>,
 }
 
@@ -50,7 +51,8 @@ impl Queue {
         self.first.is_none_or(|first| first <= horizon)
     }
 
-    /// Takes records at or below `horizon` from the front and adds their removal to `batch`.
+    /// Takes the records with timestamps at or below `horizon` from the front of this garbage
+    /// collection queue, and adds their removal to `batch`.
     fn take(
         &mut self,
         engine: &dyn KvEngine,
@@ -63,8 +65,9 @@ impl Queue {
         let mut records = view.range(self.space, start, Bound::Unbounded, Direction::Ascending);
         let mut removed = 0;
         let mut last = None;
-        // If the queue turns out to be empty, it need not be read again until the horizon advances,
-        // because any record added later has a timestamp above the current watermark.
+        // Assume that the queue is empty; the loop below corrects this if it stops at a record. An
+        // empty queue need not be read again until the horizon advances, because any record added
+        // later has a timestamp above the current watermark.
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;

@@ -16,7 +16,7 @@ const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
 pub struct StorageOptions {
     /// Superseded versions stay readable for this long behind the watermark.
     pub retention_nanos: u64,
-    /// Transaction outcomes are kept for at least this long.
+    /// Storage remembers for at least this long that a transaction has committed.
     pub outcome_retention_nanos: u64,
     /// The interval between flushes while transactions are being applied. After a crash, the
     /// journals redeliver the unflushed ones.

@@ -24,10 +24,12 @@ use crate::storage::Storage;
 
 const PAIR_HEADER_BYTES: usize = 9;
 
-/// Identifies a copy by the sending node and a number that is unique on that node.
+/// Identifies one transfer of a storage snapshot: the id of the sending node, and a number that is
+/// unique on that node.
 pub type Label = (u64, u64);
 
-/// How far the receiver of a copy has got: the space and key of the last pair that it has stored.
+/// The progress of the node that receives a copy of storage: the key space and the key of the last
+/// pair that it has stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub label: Label,
@@ -36,8 +38,9 @@ pub struct Position {
 }
 
 impl Position {
-    /// Reads from `engine` how far an unfinished incoming copy has got. Returns `None` if there is
-    /// no such copy, or if it has no label and so cannot be resumed.
+    /// Reads from `engine` how much of an unfinished incoming storage snapshot has been stored.
+    /// Returns `None` if there is no such snapshot, or if it was sent without a `Label` and so
+    /// cannot be resumed.
     pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
         let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
         Ok(stored.and_then(|bytes| {
@@ -58,8 +61,8 @@ impl Position {
 /// The sending side of a copy of one node's storage to another node.
 pub struct CopyOut {
     view: Arc<dyn KvView>,
-    /// The position of the last pair sent. It is tracked only for a copy that has a label, and so
-    /// can be resumed.
+    /// The position of the last key-value pair sent. It is tracked only for a resumable copy, one
+    /// made by `labelled` or `resumed`.
     position: Option<Position>,
     /// The key spaces that remain to be sent, in reverse order.
     spaces: Vec<Space>,
@@ -88,15 +91,15 @@ impl Storage {
         }
     }
 
-    /// Like [`Storage::copy_out`], for the rows of one storage shard, with their earlier versions
-    /// and all outcomes.
+    /// Like [`Storage::copy_out`], but copies only the rows of the storage shard `share`, with
+    /// their earlier versions. The records of all transaction outcomes are included.
     pub fn copy_out_share(&self, share: StorageShard) -> CopyOut {
         assert!(self.options().share.includes(share), "only rows that are here can be copied");
         CopyOut { share, ..self.copy_out() }
     }
 
-    /// Like [`Storage::copy_out`], for a replica that stores only `table`. Earlier versions and
-    /// outcomes are omitted.
+    /// Like [`Storage::copy_out`], for a replica that stores only `table`. The copy omits
+    /// superseded row versions and the records of transaction outcomes.
     pub fn copy_out_of(&self, table: TableId) -> CopyOut {
         CopyOut { spaces: vec![Space::Latest], only: Some(table), ..self.copy_out() }
     }
@@ -116,8 +119,9 @@ fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<()
 }
 
 impl CopyOut {
-    /// Returns a resumable copy of the same snapshot, from its start and identified by `label`.
-    /// `self` must not have produced a chunk yet.
+    /// Returns a copy of the same storage snapshot that starts from the beginning and can be
+    /// resumed after an interruption. `label` identifies it. `self` must not have produced a chunk
+    /// yet.
     pub fn labelled(&self, label: Label) -> CopyOut {
         self.resumed(Position { label, space: 0, key: Vec::new() })
     }
@@ -212,7 +216,7 @@ mod tests {
     use super::*;
     use crate::{MemoryEngine, StorageOptions};
 
-    /// A row of table 7.
+    /// The key of a row in table 7.
     const KEY: &[u8] = b"\0\0\0\x07row";
 
     fn apply(storage: &Storage, tau: u64, value: &'static [u8]) {
@@ -287,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn table_copy_has_newest_rows_and_watermark() {
+    fn storage_copy_of_one_table_has_its_newest_rows_and_the_watermark() {
         let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
         let storage = storage.expect("opens");
         apply(&storage, 10, b"old");

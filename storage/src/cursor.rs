@@ -32,7 +32,8 @@ const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
 /// A scan whose row limit is at most this number is treated like a point lookup: its cache misses
 /// are counted, and may trigger a load into the row cache.
 const SHORT_SCAN_ROWS: Threshold = Threshold::new(256, 1..=8);
-/// The number of key bytes used to interpolate split points.
+/// When a scan is split into parts, the split keys are interpolated from this many bytes after the
+/// keys' common prefix.
 const CUT_BYTES: usize = 8;
 
 impl From<EngineError> for ReadError {
@@ -62,7 +63,8 @@ pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Byt
     }
 }
 
-/// As [`as_of`], for a key that a range tombstone may have deleted.
+/// Like [`as_of`], returns the value of `key` at `tau`, but also applies the range tombstones in
+/// `deletions`.
 pub fn as_of_under(
     deletions: &DeletionSet,
     view: &dyn KvView,
@@ -76,7 +78,8 @@ pub fn as_of_under(
     }
 }
 
-/// The newest version of `key` in `History` at or before `tau`.
+/// Returns the value of `key` at `tau` from its superseded versions, which are stored in the
+/// `History` key space.
 fn superseded(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let (start, end) = history_range(key, tau);
     let mut versions = view.range(
@@ -182,7 +185,8 @@ impl Cursor {
         Ok(pairs.next()?.map(|(key, _)| key.to_vec()).unwrap_or_default())
     }
 
-    /// Chooses the source for the remaining range. Returns `false` if that range is empty.
+    /// Chooses whether the next rows of the scan come from the row cache or from the engine.
+    /// Returns `false` if no keys remain to be scanned.
     fn open_source(&mut self) -> Result<bool, ReadError> {
         if self.start >= self.end {
             self.done = true;
@@ -236,8 +240,8 @@ impl Cursor {
             cache.load(&self.snapshot, first)?;
             next = cache.next(&self.start, &self.end, self.direction);
         }
-        // A read below the horizon must bypass the cache, because it may need versions that were
-        // garbage collected before the span was cached.
+        // A read below the horizon must bypass the row cache, because it may need versions that
+        // were garbage collected before this key range was cached.
         let is_kept = matches!(next, Next::Span(_));
         Ok(if is_kept && self.snapshot.is_below_horizon() { Next::Gap(None) } else { next })
     }
@@ -420,9 +424,9 @@ impl Cursor {
             progress.looked_at += 1;
             progress.read_bytes += (key.len() + stored.len()) as u64;
             self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
-            // The span may have been cached after the view was opened. The view may then still
-            // contain a row that a range tombstone has deleted, so the lookup must check range
-            // tombstones.
+            // Choose how to find an older version of a row. The cached rows may be newer than the
+            // scan's engine view. That view may then still contain a row that a range tombstone has
+            // deleted, so the lookup must check range tombstones.
             let find_older = |view: &dyn KvView, key: &[u8], tau| match snapshot.deletions() {
                 Some(deletions) => as_of_under(deletions, view, key, tau),
                 None if span.sequence() <= snapshot.sequence() => superseded(view, key, tau),

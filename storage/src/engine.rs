@@ -31,7 +31,8 @@ pub enum Space {
     Garbage = 4,
     /// Transaction id → commit timestamp.
     Outcomes = 5,
-    /// Transaction ids by commit timestamp, for expiring outcomes.
+    /// The ids of committed transactions, ordered by commit timestamp. Garbage collection uses this
+    /// order to find the entries of `Outcomes` that have expired.
     OutcomeTimes = 6,
 }
 
@@ -208,7 +209,7 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Returns the current value of `key`. Keys and values may be empty.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// As `get` for several keys, in their order.
+    /// Like `get`, for several keys. The values are returned in the order of `keys`.
     fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         keys.iter().map(|key| self.get(space, key)).collect()
     }

@@ -12,19 +12,20 @@ use protocol::storage::SnapshotPin;
 #[derive(Debug)]
 struct Shared {
     horizon: AtomicU64,
-    /// The number of pins at each timestamp.
+    /// The number of snapshot pins at each timestamp. The horizon never passes a pinned timestamp.
     pins: Mutex<Pins>,
 }
 
-/// The node that a pin belongs to. Only local pins are reported to peers; otherwise two nodes would
-/// keep each other's pins forever.
+/// The node whose snapshot a pin protects from garbage collection. A node reports only its local
+/// pins to its peers; otherwise two nodes would keep each other's pins forever.
 #[derive(Clone, Copy, Debug)]
 pub enum PinOwner {
     Local,
     Peer,
 }
 
-/// The number of snapshot pins at each timestamp, in one map for each [`PinOwner`].
+/// The number of pins at each timestamp. A pin keeps garbage collection from passing its timestamp.
+/// There is one map for each [`PinOwner`]: this node, and its peers.
 type Pins = [BTreeMap<Timestamp, usize>; 2];
 
 fn oldest(pins: &Pins) -> Option<Timestamp> {

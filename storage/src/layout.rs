@@ -53,7 +53,8 @@ pub fn kind_of(value: Option<&Bytes>) -> u8 {
     if value.is_some() { KIND_VALUE } else { KIND_TOMBSTONE }
 }
 
-/// The header of a version in `Latest`.
+/// Encodes the header of a row version in the `Latest` key space: its commit timestamp, and whether
+/// it is a value or a deletion.
 pub fn latest_header(tau: Timestamp, value: Option<&Bytes>) -> [u8; LATEST_HEADER_BYTES] {
     let mut header = [0; LATEST_HEADER_BYTES];
     header[..TAU_BYTES].copy_from_slice(&tau.0.to_be_bytes());
@@ -106,7 +107,8 @@ fn escape_into(key: &[u8], escaped: &mut Vec<u8>) {
     escaped.extend_from_slice(&[0, 0]);
 }
 
-/// The `History` key of the version of `key` at `tau`.
+/// Builds the key under which the `History` key space stores the superseded version of `key` that
+/// was committed at `tau`.
 pub fn history_key(key: &[u8], tau: Timestamp) -> Vec<u8> {
     let mut placed = Vec::with_capacity(key.len() + 8 + TAU_BYTES);
     escape_into(key, &mut placed);
@@ -114,7 +116,7 @@ pub fn history_key(key: &[u8], tau: Timestamp) -> Vec<u8> {
     placed
 }
 
-/// The row key within a [`history_key`].
+/// Extracts the row key from a key that [`history_key`] built.
 pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(placed.len());
     let mut bytes = placed.iter().copied();
@@ -124,7 +126,8 @@ pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The inclusive `History` range of the versions of `key` at or before `tau`, newest first.
+/// The inclusive range of keys in the `History` space that holds the superseded versions of `key`
+/// at or before `tau`, newest first.
 pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
     let start = history_key(key, tau);
     let mut end = start.clone();
@@ -133,8 +136,9 @@ pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
-/// The key in `Garbage` or `OutcomeTimes` of a batch's `number`-th record, whose last transaction
-/// committed at `tau`.
+/// Builds the key of a record in one of the two garbage collection queues, `Garbage` and
+/// `OutcomeTimes`. `tau` is the commit timestamp of the record's last transaction, and `number`
+/// counts the records within the batch.
 pub fn timed_key(tau: Timestamp, number: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&tau.0.to_be_bytes());
@@ -147,7 +151,7 @@ pub fn timed_key_tau(key: &[u8]) -> Result<Timestamp, EngineError> {
     timestamp_at(key, 0).ok_or_else(|| corrupt("a queue record without a timestamp"))
 }
 
-/// The key of a transaction's outcome.
+/// The key under which storage records that transaction `id` has committed.
 pub fn outcome_key(id: TransactionId) -> [u8; PREFIX_BYTES + 16] {
     let mut key = [0; PREFIX_BYTES + 16];
     key[..PREFIX_BYTES].copy_from_slice(&prefix(OUTCOME_TABLE, PRIMARY_INDEX));
@@ -165,7 +169,7 @@ pub fn decode_timestamp(bytes: &[u8]) -> Result<Timestamp, EngineError> {
         .ok_or_else(|| corrupt("invalid timestamp length"))
 }
 
-/// One item of a `Garbage` record.
+/// One item in a record of the garbage collection queue: a row version to remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Garbage {
     pub kind: GarbageKind,
@@ -181,8 +185,8 @@ pub enum GarbageKind {
     /// The tombstone that deleted `key` at `tau`. It is removed only if it is still the key's
     /// newest version.
     Tombstone = 1,
-    /// A row of the lock log (the record of locks that commits held), which only snapshots before
-    /// `tau` need. This kind exists since cluster version 2.
+    /// A row of the lock log, which records the locks that committed transactions held. Only
+    /// snapshots before `tau` need the row. This kind exists since cluster version 2.
     Expiring = 2,
 }
 
@@ -222,7 +226,7 @@ pub struct Applied {
     pub watermark: Timestamp,
     /// The last commit that changed the catalog.
     pub catalog_changed_at: Timestamp,
-    /// For each journal the last entry that is completely applied.
+    /// For each journal, the position of the last entry that is completely applied.
     pub positions: BTreeMap<JournalId, Position>,
 }
 

@@ -14,7 +14,8 @@ use crate::layout::{
     APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, encode_latest, encode_timestamp,
 };
 
-/// A load that can be resumed: after a crash the engine holds a prefix of the rows.
+/// Loads sorted rows into an engine. The load can be resumed after a crash, because the engine then
+/// holds a prefix of the rows.
 pub struct BulkLoad<'a> {
     engine: &'a DiskEngine,
     tau: Timestamp,

@@ -52,7 +52,7 @@ impl DirtyFlag {
     }
 }
 
-/// Runs the background thread until it is dropped.
+/// The handle of storage's background maintenance thread. Dropping the handle stops the thread.
 pub struct Maintenance {
     storage: Arc<Storage>,
     thread: Option<JoinHandle<()>>,
@@ -98,7 +98,7 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
             return;
         }
     }
-    // Flush the writes since the last round. If this fails, the journals still have them.
+    // At shutdown, make the remaining writes durable. If this fails, the journals still have them.
     match storage.persist() {
         Ok(applied) => events.durable(&applied),
         Err(error) => tracing::error!(%error, "could not flush storage at shutdown"),

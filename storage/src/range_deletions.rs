@@ -23,8 +23,9 @@ use protocol::{TableId, Timestamp};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
-/// The most pairs that one step of a purge examines. It is large enough for the disk engine to
-/// ingest the resulting removals as an SSTable.
+/// The maximum number of key-value pairs examined in one step of removing the rows under a range
+/// tombstone. It is large enough for the disk engine to write the resulting deletions directly as
+/// an SSTable.
 const STEP_PAIRS: Threshold = Threshold::new(32 << 10, 4..=64);
 const STEP_BYTES: Threshold = Threshold::new(32 << 20, 256..=4_096);
 
@@ -66,8 +67,8 @@ impl RangeDeletion {
         self.is_mixed.load(Ordering::Acquire)
     }
 
-    /// Records that the range has newer versions. Call it before writing to the range at `self.tau`
-    /// or later.
+    /// Records that the deleted range now contains row versions that are newer than this range
+    /// tombstone. Call it before writing to the range at `self.tau` or later.
     pub fn note_write(&self) {
         *self.has_later_writes.lock() = true;
         self.is_mixed.store(true, Ordering::Release);
@@ -82,9 +83,9 @@ impl RangeDeletion {
         }
     }
 
-    /// Adds removals for the next deleted versions, starting at `from`, to `batch`. Returns the key
-    /// to resume at and the bytes scanned. At the end of the range, the batch also removes the
-    /// range tombstone.
+    /// Runs one step of removing the rows under this range tombstone: adds removals for the next
+    /// row versions, starting at key `from`, to `batch`. Returns the key to resume at and the bytes
+    /// scanned. At the end of the range, the batch also removes the range tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
@@ -99,10 +100,11 @@ impl RangeDeletion {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
-            // Remove the pairs that are older than the range tombstone, but keep point tombstones
-            // if the range has been written since. A later write to a key may have left a point
-            // tombstone that stands for an earlier range deletion. It must hide the key's versions
-            // in `History` until garbage collection removes the tombstone and those versions.
+            // Remove the entries that are older than the range tombstone. If the range has been
+            // written since (`is_mixed`), keep the single-key tombstones, however. A write may have
+            // created such a tombstone to record an earlier range deletion of its key. That
+            // tombstone must hide the key's older versions in `History` until garbage collection
+            // removes it together with them.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
                 batch.remove(Space::Latest, key);
@@ -147,7 +149,8 @@ impl DeletionSet {
     }
 }
 
-/// The range tombstones that are not purged yet. Only the writer changes them.
+/// The range tombstones whose rows have not been removed from the engine yet. Only the holder of
+/// storage's writer lock changes them.
 pub struct RangeDeletions {
     any: AtomicBool,
     set: RwLock<Arc<DeletionSet>>,
@@ -186,7 +189,8 @@ impl RangeDeletions {
         self.any.store(any, Ordering::Release);
     }
 
-    /// A range tombstone at or below `horizon`, which can be purged.
+    /// Returns a range tombstone at or below `horizon`, if there is one. No read can see the rows
+    /// under it any more, so they can be removed.
     pub fn due(&self, horizon: Timestamp) -> Option<Arc<RangeDeletion>> {
         self.current()?.0.values().flatten().find(|one| one.tau <= horizon).cloned()
     }

@@ -59,17 +59,21 @@ use deleted_runs::DeletedRuns;
 use recent::{RecentPairs, Replacements};
 use rows::Rows;
 
-/// The number of miss counters. Indexes are hashed to them.
+/// The number of counters for cache misses. Each table index is hashed to one of them.
 const COUNTERS: usize = 256;
-/// A lower bound for an index's miss counter: invalidations stop lowering the counter once it has
-/// reached `-DROPS_MAX * misses_per_drop`.
+/// Limits how far writes can delay the caching of an index. Each invalidation of cached rows lowers
+/// the index's count of cache misses by `misses_per_drop`, but only until the count reaches
+/// `-DROPS_MAX * misses_per_drop`.
 const DROPS_MAX: i32 = 1_000;
-/// The most written keys that are recorded while spans are being built.
+/// The maximum number of written keys that the cache remembers while scans are copying rows into
+/// it. The keys show which copies are outdated. At this limit, the cache forgets them all.
 const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
-/// The most cached spans that are examined as eviction candidates to make room for one new span.
+/// To make room for a new span (cached key range), the cache examines at most this many existing
+/// spans as candidates for eviction.
 const VICTIMS: usize = 8;
-/// After the cache has rejected a new span, the scan leaves this many spans' worth of rows
-/// uncached. It thus does not keep copying a table that is larger than the cache.
+/// After the cache has rejected a span (a key range that a scan copied), the scan copies nothing
+/// for as many rows as this many spans hold. This keeps it from continually copying a table that is
+/// larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
@@ -84,12 +88,13 @@ pub struct RowCacheOptions {
     /// The number of rows that a scan reads from the engine before it starts to cache them. A scan
     /// of a whole index starts caching at once.
     pub copy_after_rows: usize,
-    /// A scan that begins with tombstones reports them to the cache each time it has passed this
-    /// many.
+    /// An ascending scan that begins with tombstones reports their key range to the cache, so that
+    /// later scans can skip it. The scan reports after every this many tombstones.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
-    /// How much an index's count of cache misses is lowered when a write invalidates one of its
-    /// cached spans. A lower count delays the next load into the cache.
+    /// How much an index's count of cache misses is lowered when a write invalidates a cached key
+    /// range of that index. Rows are loaded into the cache when the count reaches
+    /// `misses_per_load`, so a lower count delays the next load.
     pub misses_per_drop: i32,
 }
 
@@ -107,13 +112,14 @@ impl Default for RowCacheOptions {
     }
 }
 
-/// A cached key range: all key-value pairs of `Latest` from `start` (inclusive) to `end`
+/// A cached key range. It holds the newest version of every key from `start` (inclusive) to `end`
 /// (exclusive).
 pub struct Span {
     start: Bytes,
     end: Bytes,
     rows: Rows,
-    /// The cache's sequence number when the span's source view was opened.
+    /// The value of the cache's write counter (`RowCache::sequence`) at the opening of the engine
+    /// view from which these rows were copied.
     sequence: u64,
     used: AtomicBool,
 }
@@ -131,7 +137,8 @@ impl Span {
         self.sequence
     }
 
-    /// The `Latest` value of `key`, which must lie within the span's range.
+    /// The encoded newest version of `key`, or `None` if the key does not exist. `key` must lie
+    /// within this cached key range.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let index = self.rows.first_at(key);
         (index < self.rows.len() && self.rows.key(index) == key).then(|| self.rows.stored(index))
@@ -142,7 +149,7 @@ impl Span {
         self.rows.first_at(key)
     }
 
-    /// The key and `Latest` value at `index`.
+    /// The key and the encoded newest version of the row at `index`.
     pub fn row(&self, index: usize) -> (&[u8], &[u8]) {
         (self.rows.key(index), self.rows.stored(index))
     }
@@ -152,29 +159,33 @@ impl Span {
     }
 }
 
-/// The next part of a scanned range.
+/// Where the next rows of a scan come from: a cached key range, or the engine.
 pub enum Next {
     Span(Arc<Span>),
-    /// The scan begins in an uncached key range. That range extends to the given key, where the
-    /// next cached span is reached, or to the end of the scan if `None`.
+    /// The scan begins in a key range that is not cached. The range extends to the given key, where
+    /// cached rows begin again. `None` means that it extends to the end of the scan.
     Gap(Option<Bytes>),
 }
 
 #[derive(Default)]
 struct State {
-    /// The cached spans, by their first keys. They do not overlap.
+    /// The cached key ranges (spans), indexed by their first keys. They do not overlap.
     spans: BTreeMap<Bytes, Arc<Span>>,
     bytes: usize,
     deleted: DeletedRanges,
     deleted_runs: DeletedRuns,
-    /// For each index, the sequence number of the last batch that wrote to it.
+    /// For each index, the value of the cache's write counter (`RowCache::sequence`) for the last
+    /// batch that wrote to the index.
     written: HashMap<Prefix, u64>,
-    /// The keys written while a span is being built, each with its batch's sequence number.
+    /// The keys that were written while scans were copying rows into the cache, each with the value
+    /// of the write counter (`RowCache::sequence`) for its batch.
     recent_writes: VecDeque<(u64, Bytes)>,
-    /// Entries of `recent_writes` up to this sequence number were discarded.
+    /// The list `recent_writes` is incomplete: its entries up to this value of the cache's write
+    /// counter were discarded.
     discarded_up_to: u64,
-    /// The cache's sequence number when rows under a range tombstone were last purged from the
-    /// engine. A view that was opened earlier may still contain those rows.
+    /// The value of the cache's write counter (`RowCache::sequence`) when rows under a range
+    /// tombstone were last removed from the engine. An engine view that was opened earlier may
+    /// still contain those rows.
     purged: u64,
     builders: usize,
     hand: Bytes,
@@ -186,7 +197,8 @@ struct CacheMetrics {
     dropped: Counter,
 }
 
-/// The cache of spans, recently read pairs and deleted ranges.
+/// The row cache. It holds spans (contiguous key ranges with all their rows), single rows that were
+/// read recently, and key ranges in which every row is deleted.
 pub struct RowCache {
     options: RowCacheOptions,
     /// A counter that rises before and after each write of a batch, as in a seqlock. It is odd
@@ -248,7 +260,9 @@ impl RowCache {
         &self.options
     }
 
-    /// The write sequence number, for [`RowCache::copy`]. Read it before opening an engine view.
+    /// The cache's write counter, which rises before and after each batch is written. Read it
+    /// before opening an engine view, so that [`RowCache::copy`] can tell which writes the view may
+    /// lack.
     pub fn sequence(&self) -> u64 {
         self.sequence.load(Ordering::SeqCst)
     }
@@ -257,8 +271,8 @@ impl RowCache {
         self.spans.load(Ordering::Acquire) == 0
     }
 
-    /// Invalidates the batch's keys. Call it before writing the batch, and keep the guard until the
-    /// write has ended.
+    /// Removes the cached data for the keys that `batch` writes. Call it before writing the batch,
+    /// and keep the returned guard until the write has ended.
     pub fn write<'a>(&'a self, batch: &'a WriteBatch) -> Writing<'a> {
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst) + 1;
         if self.options.bytes > 0 {
@@ -296,8 +310,8 @@ impl RowCache {
         self.recent.get(key).map_or_else(|| engine.get(Space::Latest, key), Ok)
     }
 
-    /// Reads the `Latest` entry of a key that no cached span covers, and caches it as a recently
-    /// read pair.
+    /// Reads the newest version of a key that lies in no cached key range, and adds it to the cache
+    /// of recently read rows.
     pub fn read(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if let Some(stored) = self.recent.get(key) {
             return Ok(stored);
@@ -385,9 +399,10 @@ impl RowCache {
         self.state.read().deleted.skip(start, tau)
     }
 
-    /// Records that a scan found only tombstones from `start` to `last`. `seen` is the cache's
-    /// sequence number when the scan began. Returns `false`, and records nothing, if the index has
-    /// been written since then, the range is not within one index, or the cache is disabled.
+    /// Records that a scan found only tombstones from `start` to `last`, so that later scans can
+    /// skip that range. `seen` is the value of the cache's write counter when the scan began.
+    /// Returns `false`, and records nothing, if the index has been written since then, the range is
+    /// not within one index, or the cache is disabled.
     pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| last.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
@@ -407,8 +422,8 @@ impl RowCache {
         self.state.read().deleted_runs.skip(key, tau)
     }
 
-    /// As [`RowCache::note_deleted`], for a descending scan that found only tombstones in
-    /// `start..end`.
+    /// Records that a descending scan found only tombstones in `start..end`, so that later scans
+    /// can skip the range. [`RowCache::note_deleted`] does the same for an ascending scan.
     pub fn note_deleted_run(&self, start: &[u8], end: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| end.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
@@ -441,7 +456,8 @@ impl RowCache {
         &self.misses[number % COUNTERS]
     }
 
-    /// Loads one span around `key`, bounded by the neighbouring spans.
+    /// Loads the rows around `key` into the cache as one span (contiguous key range). The span does
+    /// not overlap the cached spans next to it.
     pub fn load(self: &Arc<Self>, snapshot: &ScanSnapshot, key: &[u8]) -> Result<(), EngineError> {
         let Some(prefix) = prefix_of(key) else { return Ok(()) };
         self.load_within(prefix, snapshot, key)?;
@@ -483,7 +499,8 @@ impl RowCache {
         Ok(())
     }
 
-    /// The key half a span before `key`, or `start` if that is nearer.
+    /// Returns the key at which a span (cached key range) should begin so that `key` lies in its
+    /// middle. The result is never below `start`.
     fn half_a_span_before(
         &self,
         snapshot: &ScanSnapshot,
@@ -504,8 +521,9 @@ impl RowCache {
         Ok(Bytes::copy_from_slice(key))
     }
 
-    /// Starts building spans from the snapshot's rows in `start..end`. Returns `None` if the range
-    /// may have been written since the view was opened, or is not within one index.
+    /// Returns a builder that copies the snapshot's rows in `start..end` into the cache, as spans
+    /// (cached key ranges). Returns `None` if the range may have been written since the snapshot's
+    /// engine view was opened, or is not within one index.
     pub fn copy(
         self: &Arc<Self>,
         start: &[u8],
@@ -539,8 +557,9 @@ impl RowCache {
     fn install(&self, span: Span, from: u64) -> bool {
         let (mut state, seen) = (self.state.write(), span.sequence);
         let is_within = |key: &[u8]| &span.start[..] <= key && key < &span.end[..];
-        // Check whether a write may have made the span outdated. Writes up to sequence number
-        // `seen` are already in the view that the span was built from, so only later ones count.
+        // Check whether a write may have made the copied rows in `span` outdated. They were read
+        // from an engine view that includes all writes up to sequence number `seen`, so only later
+        // writes count.
         let is_written = state.discarded_up_to > from
             || state.purged > seen
             || state.recent_writes.iter().any(|(sequence, key)| *sequence > seen && is_within(key));
@@ -564,8 +583,8 @@ impl State {
         (key < &span.end[..]).then_some(span)
     }
 
-    /// Whether the index with this prefix has any cached span. A span never covers more than one
-    /// index.
+    /// Whether any rows of the index with this key prefix are cached as a span (a contiguous key
+    /// range). A span never covers more than one index.
     fn has_spans_in(&self, prefix: &Prefix) -> bool {
         let mut from =
             self.spans.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
@@ -621,24 +640,25 @@ pub fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Builds spans from the pairs that a scan reads from an engine view.
+/// Builds spans (cached key ranges) from the key-value pairs that a scan reads from the engine.
 pub struct SpanBuilder {
     cache: Arc<RowCache>,
     start: Bytes,
     rows: Rows,
-    /// The cache's sequence number when the view was opened.
+    /// The value of the cache's write counter (`RowCache::sequence`) when the scan's engine view
+    /// was opened.
     seen: u64,
-    /// The cache's sequence number when this builder was created. From then on, the cache records
-    /// the keys that are written.
+    /// The value of the cache's write counter (`RowCache::sequence`) when this builder was created.
+    /// From then on, the cache records the keys that are written.
     from: u64,
-    /// How many more scanned rows to leave uncached. The builder pauses like this after the cache
-    /// has rejected its last span.
+    /// How many more scanned rows to leave uncached. After the cache has rejected the rows that
+    /// this builder last offered, the builder copies nothing for a while.
     paused_rows: usize,
 }
 
 impl SpanBuilder {
-    /// Adds the next key-value pair that the scan has read from the engine. Returns `true` if the
-    /// pair fills and completes the current span.
+    /// Adds the next key-value pair that the scan has read from the engine. Returns `true` if this
+    /// pair fills the span (cached key range) that is being built, and so completes it.
     pub fn push(&mut self, key: &[u8], stored: &[u8]) -> bool {
         if self.paused_rows > 0 {
             self.paused_rows -= 1;
@@ -657,7 +677,8 @@ impl SpanBuilder {
         is_full
     }
 
-    /// Completes the current span at `end`, where the next one begins.
+    /// Ends the span (cached key range) that is being built at key `end`, and starts the next span
+    /// there.
     pub fn end(&mut self, end: &Bytes) {
         let start = std::mem::replace(&mut self.start, end.clone());
         let mut rows = std::mem::take(&mut self.rows);
@@ -677,8 +698,8 @@ impl SpanBuilder {
         }
     }
 
-    /// Makes the next span begin at `start`. The scan calls this after it has passed over spans
-    /// that were already cached.
+    /// Makes the next span (cached key range) begin at `start`. The scan calls this after it has
+    /// passed over key ranges that were already cached.
     pub fn skip_to(&mut self, start: &Bytes) {
         self.rows = Rows::default();
         self.start = start.clone();

@@ -20,7 +20,8 @@ pub struct ScanSnapshot {
     tau: Timestamp,
     /// The range tombstones that the scan must apply. `None` if none of them concerns the scan.
     deletions: Option<Arc<DeletionSet>>,
-    /// The row cache's sequence number before the first read.
+    /// The value of the row cache's write counter (`RowCache::sequence`) before the scan's first
+    /// read.
     first_sequence: u64,
     view: OnceLock<Opened>,
 }
@@ -57,7 +58,8 @@ impl ScanSnapshot {
         self.deletions.as_deref()
     }
 
-    /// Returns the range tombstone, if any, that hides this row version of `Latest` from the scan.
+    /// Returns the range tombstone, if any, that hides a row from this scan. `stored` is the row's
+    /// newest version, as encoded in the engine.
     #[inline]
     pub fn deleting(&self, key: &[u8], stored: &[u8]) -> Option<&Arc<RangeDeletion>> {
         self.deletions.as_ref()?.deleting(key, split_latest(stored).ok()?.0, self.tau)
@@ -91,7 +93,9 @@ impl ScanSnapshot {
         })
     }
 
-    /// The view, without the horizon check. To read rows as of `tau`, use [`ScanSnapshot::view`].
+    /// Returns the scan's engine view, even if garbage collection had already passed the scan's
+    /// timestamp when the view was opened. To read rows as of `tau`, use [`ScanSnapshot::view`],
+    /// which checks for that.
     pub fn opened(&self) -> &dyn KvView {
         self.open().view.as_ref()
     }
@@ -101,7 +105,8 @@ impl ScanSnapshot {
         self.view.get().into_iter().for_each(|opened| opened.view.detach());
     }
 
-    /// The row cache's sequence number just before the view was opened.
+    /// The value of the row cache's write counter (`RowCache::sequence`) just before the scan's
+    /// engine view was opened.
     pub fn sequence(&self) -> u64 {
         self.open().sequence
     }

@@ -53,8 +53,8 @@ pub enum ReplicaRequest {
         share: StorageShard,
         rows: u32,
     },
-    /// Like `Range`, but the replica omits most of the rows that fail one of `tests`. This request
-    /// exists since cluster version 2.
+    /// Like `Range`, but the replica filters the rows: it omits most, though not necessarily all,
+    /// of the rows that fail one of `tests`. This request exists since cluster version 2.
     Filtered {
         range: Range,
         tests: Vec<ColumnTest>,
@@ -149,8 +149,8 @@ impl Storage {
     }
 }
 
-/// The reason in [`ReadError::Unreachable`] when a replica is slow but has not failed, so others
-/// should be tried first.
+/// The reason given in [`ReadError::Unreachable`] when a replica is slow but has not failed. The
+/// caller should try other replicas before it tries this one again.
 pub const LATE: &str = "the replica did not answer in time";
 
 /// The replicas that one read may still try, and the last failure.
@@ -274,8 +274,9 @@ impl ReadStorage for Scattered {
         self.here.oldest_snapshot()
     }
 
-    /// A local pin also protects the remote replicas' versions: heartbeats report
-    /// [`Storage::oldest_local_pin`] to them long before their retention period ends.
+    /// Pins the snapshot on this node only. That also keeps the remote replicas from collecting the
+    /// versions that the snapshot needs, because heartbeats report [`Storage::oldest_local_pin`] to
+    /// them long before their retention period ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }
@@ -337,8 +338,9 @@ impl PageSource for MergedScan {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         self.refill(rest, rows)?;
         let mut rows = VecDeque::new();
-        // Stop merging as soon as a range of hash slots needs a new page, because that page's first
-        // row may precede all buffered rows.
+        // Stop merging as soon as one of the merged inputs (a range of hash slots) has run out of
+        // buffered rows and needs a new page. The first row of that page may sort before all rows
+        // that are still buffered.
         while self.unfetched.is_empty() {
             let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
             let first = match rest.direction {

@@ -1,4 +1,5 @@
-//! Looks up many keys of `Latest` at once, using a scan where the keys are close together.
+//! Looks up the newest versions of many keys at once, using a scan where the keys are close
+//! together.
 //!
 //! Applying a write needs the key's previous version. A point read searches every level of the
 //! engine, while fetching the next pair of an open scan costs a fraction of that. The keys of a
@@ -20,8 +21,8 @@ pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 /// pairs per requested key, beyond an initial allowance of [`SCAN_KEYS_MIN`] pairs.
 const PAIRS_PER_KEY: usize = 4;
 
-/// The `Latest` value of each key. Any order is correct, but only ascending keys are read with a
-/// scan.
+/// Reads the newest stored version of each key. The keys may be in any order, but only ascending
+/// keys can be read with a scan instead of point lookups.
 pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
     read_with(engine, keys, |key| engine.get(Space::Latest, key))
 }

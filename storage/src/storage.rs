@@ -1,4 +1,4 @@
-//! A storage replica: applies deliveries, answers reads.
+//! A storage replica. It applies the transactions that the crossbar delivers, and serves reads.
 
 mod bulk_garbage;
 mod changes;
@@ -37,15 +37,18 @@ use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
-/// A delivery larger than this is applied in several batches.
+/// If the transactions that the crossbar delivers at once exceed this many bytes, they are applied
+/// in several batches.
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
 const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
-/// The state under the writer lock.
+/// The state that is needed to apply transactions and collect garbage. The mutex `Storage::writer`
+/// protects it.
 struct Writer {
     applied: Applied,
-    /// The [`Applied`] record in the engine. A watermark that advances without transactions is
-    /// stored only with the next batch, so a read-only workload causes no disk writes.
+    /// The [`Applied`] record as last written to the engine. Its watermark can lag behind: a
+    /// watermark that advances without transactions is stored only with the next batch, so that a
+    /// read-only workload causes no disk writes.
     stored: Applied,
     versions: Queue,
     outcomes: Queue,
@@ -94,7 +97,8 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens storage at the last durable state, or a newer one.
+    /// Opens storage in the state that the engine has recovered. That state is at least as new as
+    /// the last one made durable.
     pub fn open(
         engine: Arc<dyn KvEngine>,
         options: StorageOptions,
@@ -152,7 +156,8 @@ impl Storage {
     /// Sets the crossbar that readers wait on for the watermark. Without one, a read above the
     /// watermark fails.
     pub fn connect(&self, crossbar: Arc<dyn WatermarkWait>) {
-        // Only the first call has an effect.
+        // Ignore the error if a crossbar is already set: only the first call of `connect` has an
+        // effect.
         let _ = self.crossbar.set(crossbar);
     }
 
@@ -197,7 +202,7 @@ impl Storage {
         self.horizon.oldest_local_pin()
     }
 
-    /// As [`ReadStorage::pin_snapshot`], for the oldest snapshot of another node.
+    /// Like [`ReadStorage::pin_snapshot`], but pins the oldest snapshot that another node is using.
     pub fn pin_for_peer(&self, tau: Timestamp) -> SnapshotPin {
         self.horizon.pin(PinOwner::Peer, tau)
     }
@@ -221,9 +226,9 @@ impl Storage {
         Ok(Some(split_latest(&stored)?.0))
     }
 
-    /// Stores the applied positions although no transaction was written, so that
-    /// [`Storage::persist`] returns them. A replica whose deliveries are filtered needs this,
-    /// because it may go a long time without a transaction to write.
+    /// Writes the applied journal positions to the engine even if no transaction has been written
+    /// since, so that [`Storage::persist`] returns them. A replica that receives only some of the
+    /// transactions needs this, because it may go a long time without a transaction to write.
     pub fn store_positions(&self) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {
@@ -346,8 +351,8 @@ impl Storage {
         }
         self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
-        // The change timestamps are stored before the watermark, so a reader that sees the new
-        // watermark also sees them.
+        // Store the timestamps of the last changes before the watermark, so that a reader that sees
+        // the new watermark also sees the new timestamps.
         self.changed_at.fetch_max(last.0, Ordering::Release);
         self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
         self.watermark.store(applied.watermark.0, Ordering::Release);

@@ -1,4 +1,5 @@
-//! Tracks the changed keys of a range, for jobs that rewrite its rows while they are being written.
+//! Watches, which record the keys that change within a key range. Background jobs use them to
+//! rewrite a table's rows while clients keep writing.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,11 +11,12 @@ use protocol::Timestamp;
 use protocol::storage::ChangeWatch;
 use protocol::transaction::DecidedTransaction;
 
-/// The most changed keys per watch. A watch that exceeds this fails.
+/// The maximum number of changed keys that one watch on a key range records. A watch that exceeds
+/// this number fails.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
-/// All live watches, each of which tracks the changed keys of one range. While there is none, the
-/// cost per transaction is one atomic load.
+/// The registry of active watches. A watch records which keys of one key range change. While no
+/// watch exists, the cost per transaction is one atomic load.
 #[derive(Default)]
 pub struct Watches {
     any: AtomicBool,
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn key_range_watch_reports_each_changed_key_until_the_change_is_consumed() {
+    fn storage_key_range_watch_reports_a_changed_key_until_its_last_change_is_fetched() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));

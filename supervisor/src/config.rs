@@ -20,7 +20,8 @@ pub struct SupervisorConfig {
     pub maximum_crash_backoff: Duration,
 }
 
-/// The maximum number of draining query processors. Replacements wait while it is reached.
+/// The maximum number of draining query processors. While this many are draining, the next
+/// replacement is postponed.
 pub const MAXIMUM_DRAINING: usize = 16;
 
 impl Default for SupervisorConfig {

@@ -18,11 +18,12 @@ use crate::service::{Factory, ProcessorStatus, Supervisor};
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The fleet removes a query processor once the remaining ones could have served all sessions for
-/// this long.
+/// The fleet removes one query processor once the others have had enough capacity for all sessions
+/// for this long.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
-/// The query processors of a node; the gateway's [`Route`].
+/// The set of query processors of a node. It implements [`Route`], through which the gateway picks
+/// one for a session.
 pub struct Fleet {
     members: ArcSwap<Vec<Arc<Supervisor>>>,
     factory: Factory,

@@ -62,7 +62,8 @@ pub struct Machine {
     starting: Option<ProcessorId>,
     serving: Option<Serving>,
     draining: Vec<Draining>,
-    /// The earliest time at which a requested replacement may start.
+    /// The earliest time at which the replacement query processor may start, if a replacement has
+    /// been requested.
     replace_at: Option<Duration>,
     last_crash: Option<Duration>,
     backoff: Duration,
@@ -87,7 +88,8 @@ impl Machine {
         self.serving.map(|serving| serving.id)
     }
 
-    /// The drain limit and the terminate limit, in that order.
+    /// How long a query processor may drain before it is terminated, and how long it may then take
+    /// to end before it is discarded.
     pub fn limits(&self) -> [Duration; 2] {
         [self.config.drain_limit, self.config.terminate_limit]
     }
@@ -111,7 +113,8 @@ impl Machine {
         self.draining.len() >= MAXIMUM_DRAINING
     }
 
-    /// Handles one input and returns the actions to execute. `random` is used only for the jitter.
+    /// Handles one input and returns the actions to execute. `random` is used only to add jitter to
+    /// the lifetime of a query processor.
     pub fn step(&mut self, now: Duration, random: u64, input: Input) -> Vec<Output> {
         let mut outputs = Vec::new();
         match input {

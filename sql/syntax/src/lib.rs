@@ -20,7 +20,7 @@ pub use deparse::{deparse, deparse_operand};
 pub use error::SyntaxError;
 pub use sql_text::{keywords, quote_always, quote_identifier, quote_literal};
 
-/// One statement of a text.
+/// One parsed statement of an SQL text that may contain several.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ParsedStatement {
     pub statement: ast::Statement,

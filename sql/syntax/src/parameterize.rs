@@ -115,7 +115,8 @@ impl Scan<'_> {
                 let end = self.end_of(self.at, is_word);
                 let is_long = end - self.at >= LONG_IDENTIFIER;
                 self.at = end;
-                // Give up if `$` continues the identifier, or if a quote makes the word a string
+                // Do not parameterize the statement if this word is so long that PostgreSQL would
+                // truncate it, if `$` continues the word, or if a quote makes the word a string
                 // prefix, as in `E'…'`.
                 (!is_long && !matches!(self.byte(end), b'\'' | b'$')).then_some(())
             }

@@ -70,6 +70,6 @@ fn sql_syntax_samples_round_trip_through_the_deparser() {
 }
 
 #[test]
-fn captured_statements_round_trip_through_the_deparser() {
+fn statements_captured_from_postgres_clients_round_trip_through_the_deparser() {
     assert!(check(CAPTURED.split("\n--;;\n").map(str::to_owned)) > 100);
 }

@@ -34,8 +34,8 @@ pub struct NewestVersions<'a> {
     /// key order.
     versions: Vec<(&'a [u8], Option<Newest>)>,
     slots: HashTable<usize>,
-    /// The index in `versions` that follows the one last requested. A lookup checks this index
-    /// first, which avoids hashing when keys arrive in sorted order.
+    /// The position in `versions` just after the key that was looked up last. The next lookup tries
+    /// this position first, which avoids hashing when keys arrive in sorted order.
     next: usize,
 }
 

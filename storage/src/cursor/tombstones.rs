@@ -1,5 +1,6 @@
-//! Skips ranges that the row cache knows to be deleted, and reports new ones to it: leading
-//! tombstones in an ascending scan, and any run of tombstones in a descending scan.
+//! Lets a scan skip key ranges in which the row cache knows every row to be deleted, and reports
+//! newly found ones to the cache. An ascending scan reports only the tombstones at its start. A
+//! descending scan reports any consecutive tombstones.
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -15,7 +16,8 @@ pub struct LeadingTombstones {
 }
 
 impl LeadingTombstones {
-    /// Moves `start` past the rows that are known to be deleted.
+    /// Moves the scan's `start` key past the rows that the row cache knows to be deleted, and
+    /// starts counting the tombstones that follow.
     pub fn skip(snapshot: &ScanSnapshot, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
         let known = snapshot.cache().skip_deleted(start, snapshot.tau());
         // Skip the cached range of deleted rows, unless the read is below the horizon. The cached

@@ -48,10 +48,10 @@ const BLOCK_BYTES: u32 = 16 << 10;
 /// One in this many keys of a block is stored without prefix compression. A short interval makes
 /// scans and lookups within a block cheaper.
 const RESTART_INTERVAL: u8 = 4;
-/// For each LSM level, whether an SSTable's index and filter are partitioned. They are from level 2
-/// on, because files are compressed there and one file may hold gigabytes of rows. While a file is
-/// being built, each index key keeps its source block in memory until its index partition is
-/// written.
+/// For each LSM level, whether the index and the filter of an SSTable are partitioned into blocks.
+/// They are partitioned from level 2 on, where files are compressed and one file may hold gigabytes
+/// of rows. Partitioning saves memory while such a file is built, because each index key keeps its
+/// source block in memory until the key's partition is written.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
@@ -118,8 +118,8 @@ pub struct DiskEngine {
     /// The journal files of fjall that are already preallocated.
     preallocated: Mutex<HashSet<PathBuf>>,
     memtables: Memtables,
-    /// Whether any key was too long for fjall, so that scans must also read the overflow areas that
-    /// hold such keys. Set before the first long key is written.
+    /// Whether any key has been too long for fjall. Such keys are stored separately, in overflow
+    /// areas, which scans must then read too. The flag is set before the first long key is written.
     has_long_keys: AtomicBool,
     corruption: Arc<CorruptionLatch>,
 }
@@ -256,7 +256,7 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Fails if the write would use the disk's reserve.
+    /// Fails if writing `batch_bytes` would leave less free disk space than `reserve_bytes`.
     fn check_space(&self, batch_bytes: u64) -> Result<(), EngineError> {
         let written = self.written_since_check.fetch_add(batch_bytes, Ordering::Relaxed);
         if written + batch_bytes < CHECK_SPACE_EVERY_BYTES && !self.full.load(Ordering::Relaxed) {

@@ -19,7 +19,8 @@ use sha2::{Digest, Sha256};
 
 use super::{EngineError, Pair, PairStream, Pairs, Space};
 
-/// The longest key that fjall takes after the byte that names the space.
+/// The maximum length of a key that fjall can store, not counting the leading byte that identifies
+/// the key space.
 const ORDINARY_KEY_BYTES: usize = u16::MAX as usize - 1;
 const PREFIX_BYTES: usize = 60_000;
 const HASH_BYTES: usize = 32;
@@ -61,7 +62,7 @@ pub(super) fn stored_value(key: &[u8], value: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), key, value].concat()
 }
 
-/// The key and the value within a [`stored_value`].
+/// Splits a record that [`stored_value`] built into the full key and the value.
 pub(super) fn split(stored: &[u8]) -> Result<Pair<'_>, EngineError> {
     stored
         .split_first_chunk()
@@ -69,8 +70,8 @@ pub(super) fn split(stored: &[u8]) -> Result<Pair<'_>, EngineError> {
         .ok_or_else(|| EngineError::Corrupt("a truncated overflow record".to_owned()))
 }
 
-/// Shortens bounds that are too long for fjall. The result selects the same keys of ordinary length
-/// as the original bounds.
+/// Shortens range bounds that exceed fjall's maximum key length. Among the keys that are within
+/// that length, the shortened bounds select the same ones as the original bounds.
 pub(super) fn ordinary_bounds((mut start, mut end): Bounds<&[u8]>) -> Bounds<&[u8]> {
     if let Bound::Included(key) | Bound::Excluded(key) = start
         && is_long(key)
@@ -105,7 +106,8 @@ pub(super) fn overflow_bounds(space: Space, (start, end): Bounds<&[u8]>) -> Boun
 /// A stream that merges the ordinary keys and the long keys of a range in key order.
 pub(super) struct Merged {
     ordinary: Pairs,
-    /// The stream over the overflow area; `None` once it is exhausted.
+    /// The stream of the long keys, which are stored in a separate overflow area. `None` once it is
+    /// exhausted.
     overflow: Option<Pairs>,
     bounds: Bounds<Vec<u8>>,
     direction: Direction,

@@ -27,7 +27,7 @@ type Values = Vec<(u64, Option<Bytes>)>;
 #[derive(Default)]
 struct Tables {
     spaces: [BTreeMap<Bytes, Values>; Space::ALL.len()],
-    /// The number of the last batch.
+    /// The sequence number of the most recently written batch.
     last_batch: u64,
     /// The keys that have more than one retained value, each with the number of the batch that
     /// added its latest value.
@@ -38,7 +38,8 @@ struct Tables {
 #[derive(Default)]
 struct Shared {
     tables: RwLock<Tables>,
-    /// The number of open views, by batch number.
+    /// The number of open views (snapshots) of the engine, keyed by the number of the last batch
+    /// that they see.
     views: Mutex<BTreeMap<u64, usize>>,
 }
 
@@ -123,7 +124,8 @@ impl Tables {
 }
 
 impl Shared {
-    /// The batch numbers of the oldest view (`u64::MAX` if there is none) and of the newest.
+    /// The batch numbers at which the oldest and the newest open view were opened. Without open
+    /// views, returns `u64::MAX` and `None`.
     fn views_from_to(&self) -> (u64, Option<u64>) {
         let views = self.views.lock();
         let oldest = views.first_key_value().map_or(u64::MAX, |(at, _)| *at);
@@ -144,7 +146,8 @@ impl KvEngine for MemoryEngine {
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
         let mut tables = self.shared.tables.write();
-        // Views are opened under the read lock, so none appears while this runs.
+        // Opening a view takes the read lock, so no new view can appear while this write holds the
+        // write lock.
         let (oldest_view, newest_view) = self.shared.views_from_to();
         let number = tables.last_batch + 1;
         for write in batch.writes() {
@@ -172,7 +175,7 @@ impl KvEngine for MemoryEngine {
     }
 }
 
-/// A snapshot as of batch `at`.
+/// A snapshot of the memory engine that sees the batches numbered up to `at`.
 struct MemoryView {
     shared: Arc<Shared>,
     at: u64,

@@ -20,16 +20,18 @@ use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, Write
 use crate::layout::encode_latest;
 
 const BASE_KEY: &[u8] = b"base";
-/// The first key that is looked up in the base. System tables are always local.
+/// Only keys from this one on, those of user tables, are looked up in the clone's read-only base.
+/// System tables are always stored locally.
 pub const BASE_START: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
 
-/// Immutable rows as of one timestamp. Reads may block, and fail with [`EngineError::Unavailable`].
+/// The read-only rows, as of one timestamp, on top of which a clone stores its own changes. Reads
+/// may block, and may fail with [`EngineError::Unavailable`].
 pub trait Base: Send + Sync {
     fn timestamp(&self) -> Timestamp;
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// The rows from `start` to before `end`.
+    /// The rows in the key range from `start` (inclusive) to `end` (exclusive).
     fn range(&self, start: Vec<u8>, end: Option<Vec<u8>>, direction: Direction) -> Pairs;
 }
 
@@ -45,7 +47,8 @@ pub fn set_base_name(local: &dyn KvEngine, name: &str) -> Result<(), EngineError
     local.write(&batch)
 }
 
-/// A local engine layered over a [`Base`].
+/// The engine of a clone. Writes go to a local engine, and reads of rows that the local engine
+/// lacks go to a read-only [`Base`].
 pub struct OverlayEngine {
     local: Arc<dyn KvEngine>,
     base: Arc<dyn Base>,
@@ -211,13 +214,14 @@ impl KvView for OverlayView {
     }
 }
 
-/// A stream with a copy of its next pair.
+/// A stream of key-value pairs, with a copy of its next pair, so that a merge can compare that pair
+/// without consuming it.
 #[derive(Default)]
 struct Head {
     /// The underlying stream; `None` once it is exhausted.
     pairs: Option<Pairs>,
-    /// Set if the stream yields plain values. Each is then encoded as a `Latest` version with this
-    /// timestamp.
+    /// If set, the stream yields values without a version header. Each value is then encoded as a
+    /// row version with this commit timestamp.
     tau: Option<Timestamp>,
     key: Vec<u8>,
     value: Vec<u8>,

@@ -13,7 +13,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// The most `Step`s that a deleted range keeps. At this limit, every second step is dropped.
+/// The maximum number of `Step`s (leading parts of a deleted key range, each with its own
+/// timestamp) that one range keeps. At this limit, every second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the
@@ -24,9 +25,10 @@ struct Step {
     since: Timestamp,
 }
 
-/// Key ranges in which all rows are deleted, keyed by their first keys. They do not overlap. Each
-/// range is divided into ascending `Step`s with their own timestamps, so that an older snapshot can
-/// still skip a leading part of it.
+/// The key ranges in which all rows are deleted, indexed by each range's first key. The ranges do
+/// not overlap. For each range, a list of `Step`s records since when longer and longer leading
+/// parts of it have been empty. A scan at an older snapshot can therefore still skip a leading
+/// part.
 #[derive(Default)]
 pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
 
@@ -43,7 +45,8 @@ impl DeletedRanges {
         (start < &step.end[..]).then(|| step.end.clone())
     }
 
-    /// Records that `Latest` has only tombstones in `start..end`, none of them later than `since`.
+    /// Records that the newest version of every key in `start..end` is a tombstone with a timestamp
+    /// at or before `since`.
     pub fn add(&mut self, start: &Bytes, end: Bytes, since: Timestamp) {
         let before = self.0.range::<[u8], _>(up_to(start)).next_back();
         let touching =
@@ -69,7 +72,8 @@ impl DeletedRanges {
         self.0.insert(first, steps);
     }
 
-    /// Truncates the range that contains `key`, if any, just before `key`.
+    /// Records a write to `key`. If a known range of deleted rows contains `key`, that range now
+    /// ends just before `key`.
     pub fn note_write(&mut self, key: &[u8]) {
         let Some((start, steps)) = self.0.range_mut::<[u8], _>(up_to(key)).next_back() else {
             return;
@@ -124,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn long_cached_deleted_range_stays_usable_by_oldest_and_newest_snapshots() {
+    fn row_cache_lets_old_and_new_snapshots_skip_a_range_deleted_in_many_steps() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

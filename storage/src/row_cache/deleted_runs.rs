@@ -18,9 +18,9 @@ use super::successor;
 /// The most runs of consecutive tombstones that the cache records. At this limit it forgets all
 /// runs, including those whose tombstones were garbage collected long ago.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
-/// The most adjacent runs of tombstones that are kept separate; beyond this they are merged in
-/// pairs. Separate runs have their own timestamps, so an older snapshot can still skip some of
-/// them.
+/// The maximum number of adjacent ranges of tombstones that the cache keeps separate. Beyond this
+/// number, neighbours are merged in pairs. Each separate range has its own deletion timestamp, so a
+/// scan at an older snapshot can still skip some of the ranges.
 const ADJACENT_MAX: usize = 32;
 
 /// A run of consecutive tombstones. A read at `since` or later finds no row from `start` up to the
@@ -36,7 +36,7 @@ struct Run {
 pub struct DeletedRuns(BTreeMap<Bytes, Run>);
 
 impl DeletedRuns {
-    /// The runs that end after `key`.
+    /// The runs of consecutive tombstones that end after `key`.
     fn after(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Run)> {
         self.0.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded))
     }
@@ -45,7 +45,8 @@ impl DeletedRuns {
         self.after(key).next().filter(|(_, run)| &run.start[..] <= key)
     }
 
-    /// The lowest key that a descending read at `tau` can skip to from `key`, if any.
+    /// If `key` lies among consecutive tombstones that a read at `tau` sees as deleted, returns the
+    /// start of their range. A descending scan can skip to that key.
     pub fn skip(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
         let is_usable = |run: &&Run| run.since <= tau;
         let mut run = self.holding(key).map(|(_, run)| run).filter(is_usable)?;
@@ -55,7 +56,8 @@ impl DeletedRuns {
         (&run.start[..] < key).then(|| run.start.clone())
     }
 
-    /// Records that `Latest` has only tombstones in `start..end`, none of them later than `since`.
+    /// Records that the newest version of every key in `start..end` is a tombstone with a timestamp
+    /// at or before `since`.
     pub fn add(&mut self, start: &[u8], end: &[u8], since: Timestamp) {
         self.make_room();
         let (mut at, mut gaps) = (Bytes::copy_from_slice(start), Vec::new());
@@ -67,7 +69,8 @@ impl DeletedRuns {
         self.merge_around(start);
     }
 
-    /// Splits the run that contains `key`, if any, around `key`.
+    /// Records a write to `key`. If a run of consecutive tombstones contains `key`, the run is
+    /// split into the parts below and above `key`.
     pub fn note_write(&mut self, key: &[u8]) {
         let end = self.holding(key).map(|(end, _)| end.clone());
         let Some((end, run)) = end.and_then(|end| self.0.remove_entry(&end)) else { return };
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn descending_tombstone_skip_stops_at_newer_deletions_and_written_keys() {
+    fn descending_scan_skips_cached_tombstones_only_up_to_a_newer_deletion_or_a_written_key() {
         let mut runs = DeletedRuns::default();
         runs.add(&[20], &[30], Timestamp(5));
         runs.add(&[10], &[25], Timestamp(9));

@@ -1,5 +1,5 @@
-//! Caches individual, recently read pairs of `Latest`, for rows that change too often to be cached
-//! in a span.
+//! Caches the newest versions of single, recently read rows. It serves rows that change too often
+//! to be cached as part of a key range (a span).
 //!
 //! A transaction reads a row, its commit reads the row again to supersede it, and the next
 //! transaction reads a hot row too. Each key maps to one slot. A slot is emptied before its key is
@@ -17,13 +17,13 @@ use crate::engine::{Space, WriteBatch};
 
 /// The maximum size of a cached key and value together. Larger pairs are not cached.
 const PAIR_BYTES_MAX: usize = 1 << 10;
-/// There is one slot for every this many bytes of row cache capacity, so full slots add at most a
-/// sixteenth to the cache's memory.
+/// The cache of recently read rows gets one slot for every this many bytes of row cache capacity.
+/// Even when all slots are full, they add at most a sixteenth to the row cache's memory.
 const CACHE_BYTES_PER_SLOT: usize = 16 * PAIR_BYTES_MAX;
 const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 1 << 16;
 
-/// A key's `Latest` value; `None` if the key is absent.
+/// The encoded newest version of a key; `None` if the key is absent.
 pub type Stored = Option<Bytes>;
 
 type Slot = Mutex<Option<(Box<[u8]>, Stored)>>;
@@ -68,7 +68,8 @@ impl RecentPairs {
         });
     }
 
-    /// Empties the slots of the keys that `batch` writes.
+    /// Removes the keys that `batch` writes from the cache. Returns the new versions of those keys,
+    /// to be cached once the batch is written.
     pub fn invalidate<'a>(&self, batch: &'a WriteBatch) -> Replacements<'a> {
         let mut cached = Vec::new();
         for write in batch.writes().filter(|write| write.space == Space::Latest) {
@@ -80,8 +81,8 @@ impl RecentPairs {
         Replacements(cached)
     }
 
-    /// Caches the new versions of the keys that `invalidate` removed from the cache. Call it after
-    /// the batch is written. A batch writes each key only once.
+    /// After a batch has been written, caches the new versions of the keys that `invalidate`
+    /// removed from the cache for that batch. A batch writes each key only once.
     pub fn replace(&self, replacements: Replacements<'_>) {
         for (key, stored) in replacements.0 {
             self.insert(key, stored, || true);

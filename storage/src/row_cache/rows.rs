@@ -95,8 +95,9 @@ impl Rows {
                 Ordering::Less => low = look + 1,
                 Ordering::Greater => high = look,
             }
-            // Move away from the initial guess in exponentially growing steps. Switch to bisection
-            // once its step is the smaller one.
+            // Move away from the initial guess in exponentially growing steps. Once a step would
+            // pass the middle of the remaining range, probe the middle instead, as in a binary
+            // search.
             let middle = low.midpoint(high);
             look = if low > look {
                 middle.min(low + step)

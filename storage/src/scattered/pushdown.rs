@@ -12,8 +12,8 @@ use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
 
-/// The most rows that one request tests. Further rows are returned untested, so the page fills up
-/// and the request ends in bounded time.
+/// The maximum number of rows that a replica filters for one request. It returns further rows
+/// unfiltered, so that the response fills up and the request ends in bounded time.
 const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// The filter that a replica applies to a remote scan. It keeps a row if the row is in the

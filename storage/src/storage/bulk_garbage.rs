@@ -1,5 +1,5 @@
-//! Counts the garbage of bulk changes since the last full compaction. The count is stored, so a
-//! restart does not lose it.
+//! Counts the bytes of old row versions that bulk changes have left behind since the last full
+//! compaction. The count is stored, so a restart does not lose it.
 
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
@@ -16,7 +16,8 @@ pub(super) struct BulkGarbage {
     bytes: u64,
     /// All the counted garbage is collectable once the horizon reaches this timestamp.
     due_at: Timestamp,
-    /// The value of `bytes` when the engine last declined to run a full compaction.
+    /// The amount of garbage (`bytes`) at the last time that the engine declined to run a full
+    /// compaction.
     declined_bytes: u64,
 }
 
@@ -36,9 +37,9 @@ impl BulkGarbage {
         batch.put(Space::Meta, BULK_GARBAGE_KEY, &[&bytes, &due_at]);
     }
 
-    /// Adds `superseded_bytes`, the bytes that `batch` moves to `History`, to the garbage count if
-    /// they are enough to be a bulk change. The new count is stored as part of `batch`. `tau` is
-    /// the batch's last commit timestamp.
+    /// Counts `superseded_bytes` as garbage if the amount is large enough to indicate a bulk
+    /// change. It is the size of the old row versions that `batch` replaces. The new garbage count
+    /// is stored as part of `batch`. `tau` is the batch's last commit timestamp.
     pub(super) fn note_batch(
         &mut self,
         superseded_bytes: u64,
@@ -56,9 +57,9 @@ impl BulkGarbage {
         self.store(batch);
     }
 
-    /// Returns the bytes of bulk garbage if a full compaction is due. It is due when all of that
-    /// garbage is collectable at `horizon`, and the amount has grown since the engine last declined
-    /// a full compaction.
+    /// Returns the bytes of old row versions that bulk changes have left behind, if a full
+    /// compaction is due. It is due when all those versions are below `horizon`, and their size has
+    /// grown since the engine last declined a full compaction.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

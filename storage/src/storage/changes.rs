@@ -24,7 +24,8 @@ impl Storage {
         let view = self.engine.view();
         let mut versions =
             view.range(Space::History, Included(&start), Included(&end), Direction::Ascending);
-        // The key's value before its last change, once the loop has found that change.
+        // `previous` becomes the value that the key had before its last change, once the loop has
+        // found that change.
         let mut previous: Option<Option<Vec<u8>>> = None;
         while let Some((_, stored)) = versions.next()? {
             let value = split_history(stored)?;

@@ -44,8 +44,9 @@ impl Storage {
             let mut batch = WriteBatch::new();
             let (next, bytes) = deletion.purge_step(engine, &from, &mut batch)?;
             let removed = batch.len() as u64;
-            // Count at least one byte of garbage even if this step found no rows, because the files
-            // that the purge dropped are deleted only by the next compaction.
+            // Count at least one byte of garbage even if this step found no rows to remove. The
+            // deleted range's SSTables may have been dropped whole, and only the next compaction
+            // deletes those files.
             writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {
@@ -67,8 +68,9 @@ impl Storage {
         Ok(Some(step))
     }
 
-    /// Starts to purge a deleted range by dropping the SSTables that lie within it. Dropping files
-    /// is durable at once, so the range tombstone and the horizon are made durable first.
+    /// Starts to remove the rows under a range tombstone, by dropping the SSTables that lie
+    /// entirely within its range. Dropping files is durable at once, so the range tombstone and the
+    /// horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
         self.engine.persist()?;
         deletion.drop_files(self.engine.as_ref())?;

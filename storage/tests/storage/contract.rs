@@ -60,7 +60,7 @@ fn read_sees_the_version_at_its_timestamp() {
 }
 
 #[test]
-fn changed_keys_reports_reverted_changes() {
+fn storage_reports_a_key_as_changed_even_if_the_change_was_reverted() {
     // `values[i]` is written to key `a` at timestamp `i + 1`.
     let (x, y) = (Some(&b"x"[..]), Some(&b"y"[..]));
     let values = [None, x, x, y, x, None, None, x, y, y];
@@ -85,7 +85,7 @@ fn changed_keys_reports_reverted_changes() {
 }
 
 #[test]
-fn watermark_is_readable_after_idle_gc_and_restart() {
+fn read_at_the_watermark_succeeds_after_gc_while_idle_and_a_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"a", Some(b"old"))]);
@@ -513,7 +513,8 @@ fn storage_reports_durable_journal_positions_only_after_writes_or_at_shutdown() 
             std::thread::yield_now();
         }
         put(&storage, 6, vec![write(b"k", None)]);
-        // A watermark without transactions is not written.
+        // A delivery without transactions advances the watermark in memory, but writes nothing to
+        // the engine.
         storage.apply(&delivery(vec![], 7, 7)).expect("applies");
         assert_eq!(ReadStorage::watermark(&*storage), Timestamp(7));
         drop(maintenance);

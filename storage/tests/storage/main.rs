@@ -1,4 +1,4 @@
-//! MVCC storage through its public interface.
+//! Tests of MVCC storage through its public interface.
 
 mod contract;
 mod model;

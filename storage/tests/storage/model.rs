@@ -1,4 +1,6 @@
-//! Storage against a plain map of all versions, under random operations, collection and crashes.
+//! Compares storage with a model, a plain map of all row versions, under random operations, garbage
+//! collection and crashes.
+//!
 //! Checks: I2.
 
 use std::collections::BTreeSet;
@@ -30,7 +32,8 @@ enum Broken {
     Pages,
 }
 
-/// A storage, its model, and the full contents of its journal.
+/// The state of a model test: the storage under test, the reference model, and all transactions
+/// committed so far.
 struct World {
     engine: Arc<dyn KvEngine>,
     broken: Option<Broken>,

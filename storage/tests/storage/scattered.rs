@@ -59,7 +59,8 @@ impl Replicas for Unreliable {
     }
 }
 
-/// A random key of a system table or one of two user tables, with eight keys per stripe.
+/// A random key of a system table or of one of two user tables. The keys are spaced so that eight
+/// fall into each stripe, a block of adjacent keys that is hashed to a shard as a unit.
 fn key(random: &mut StdRng) -> Bytes {
     let table = TableId(*[4, 2_000, 2_001].choose(random).expect("three"));
     let number = random.random_range(0..800_u64) << 9;
@@ -91,7 +92,8 @@ fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
     Storage::open(engine, StorageOptions { share, ..StorageOptions::default() }).expect("opens")
 }
 
-/// A full replica, and sharded replicas that were copied from it halfway through its history.
+/// Creates a replica with all rows, and replicas that each store one storage shard. The latter are
+/// copied from the full replica after half of its commits.
 fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
     let whole =
         Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");
@@ -165,8 +167,9 @@ fn unavailable_storage_shard_fails_the_read() {
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
-/// Test replicas of which only replica 0, which has all rows, ever answers. It first times out as
-/// often as the counter says. The two replicas that each store half the rows are down.
+/// Three fake replicas, of which only replica 0 ever answers. Replica 0 stores all rows, and times
+/// out as many times as the counter says before it answers. The other two each store half of the
+/// rows, and are down.
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {

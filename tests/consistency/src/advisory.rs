@@ -16,8 +16,8 @@ use tokio_postgres::Client;
 use crate::session::{Outcome, Session, number};
 
 const LOCKS: u64 = 2;
-/// Each way of taking the lock (see `Form`) must commit at least once in this many fault-free
-/// seconds.
+/// Each way of taking the lock (see `Form`) must lead to at least one commit for every this many
+/// seconds without faults.
 const SECONDS_PER_COMMIT: u64 = 10;
 
 pub const SCHEMA: &str = "drop table if exists tickets;
@@ -49,10 +49,11 @@ const FORMS: [Form; 4] =
 /// The advisory lock workload, with the outcomes that it has recorded.
 #[derive(Default)]
 pub struct Advisory {
-    /// The form and outcome of each transaction, indexed by the id of the row that it tried to
-    /// insert.
+    /// How each transaction took the advisory lock, and how the transaction ended. Indexed by the
+    /// id of the row that the transaction tried to insert.
     attempts: RefCell<Vec<(Form, Outcome)>>,
-    /// The id, lock and ticket of each row after the run.
+    /// The rows of the `tickets` table after the test run. Each has its id, the advisory lock's
+    /// key, and the number that was issued under that lock.
     stored: RefCell<Vec<[u64; 3]>>,
 }
 
@@ -78,9 +79,9 @@ impl Advisory {
         FORMS.map(|form| (form, count(form) as u64))
     }
 
-    /// Whether each way of taking the lock has committed often enough for `seconds` fault-free
-    /// seconds. [`Form::AfterRead`] is exempt, because under contention it may always fail with
-    /// 40001.
+    /// Whether each way of taking the lock has committed often enough for a test run with `seconds`
+    /// seconds without faults. Taking the lock after a read ([`Form::AfterRead`]) is exempt,
+    /// because under contention it may always fail with 40001.
     pub fn has_enough(&self, seconds: u64) -> bool {
         let floor = seconds / SECONDS_PER_COMMIT;
         self.commits().iter().all(|(form, count)| *form == Form::AfterRead || *count > floor)

@@ -24,7 +24,7 @@ pub const SCHEMA: &str = "drop table if exists ledger; drop table if exists acco
                          amount bigint not null);
     insert into account select id, 100 from generate_series(0, 9) as id";
 
-/// The workload, and the outcome of each transfer.
+/// The bank workload, with the outcome of each transfer.
 #[derive(Default)]
 pub struct Bank {
     outcomes: RefCell<BTreeMap<u64, Reported>>,

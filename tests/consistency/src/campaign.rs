@@ -1,5 +1,6 @@
-//! A campaign runs every nemesis on every layout. Layouts run concurrently, because a cluster under
-//! faults mostly waits; the runs of one layout are sequential.
+//! A campaign is a series of test runs: one for every kind of fault (nemesis) on every cluster
+//! layout. Different layouts are tested concurrently, because a cluster under faults mostly waits.
+//! The runs on one layout are sequential.
 //!
 //! If a run is invalid or panics, its histories and node logs are kept and the campaign continues.
 #![expect(clippy::print_stdout, reason = "progress is the program's output")]
@@ -22,7 +23,7 @@ use crate::scenarios::Availability;
 use crate::verdict::{Report, name};
 use crate::workload::Workload;
 
-/// The settings of a campaign.
+/// The settings of a campaign, a series of test runs over cluster layouts and kinds of faults.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The clusters to start.

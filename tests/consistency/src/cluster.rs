@@ -25,9 +25,11 @@ use crate::network::{Links, Network, Wiring};
 use crate::session::{SqlTarget, force_write};
 use crate::switchovers::Pair;
 
-/// The voters per journal. In a smaller cluster only the first node votes.
+/// The number of voters per journal. In a cluster with fewer nodes than this, only the first node
+/// votes.
 const VOTERS: usize = 3;
-/// A node that has not hit its file size limit after this time is killed.
+/// To cause a torn write, a node gets a file size limit. If the node has not hit that limit after
+/// this time, it is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
 /// How long a node may keep running while fsync fails. Under write load it calls fsync well within
 /// this time, and must then exit.
@@ -35,8 +37,9 @@ const FAILED_LIMIT: Duration = Duration::from_secs(20);
 /// To cause a torn write, the node's file size limit is set at most this many bytes beyond the end
 /// of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
-/// The size of the file system for the full-disk fault. The fault leaves one of the `SPACE_LEFT`
-/// amounts free: less than the node's disk reserve, or nothing.
+/// The size of the file system for the full-disk fault. The fault fills it until one of the two
+/// `SPACE_LEFT` byte counts remains free. The first is less than the space that a node keeps in
+/// reserve, and the second is zero.
 const DISK_MEBIBYTES: u32 = 700;
 pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
 /// Options that give nodes a fixed clock bound. Nodes in separate network namespaces cannot detect
@@ -64,7 +67,7 @@ impl LocalNode {
     }
 }
 
-/// All nodes of a run.
+/// The cluster under test, with all its nodes.
 pub struct Cluster {
     pub(crate) nodes: Vec<LocalNode>,
     foreign: Vec<SocketAddr>,
@@ -223,7 +226,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.server.log()).collect()
     }
 
-    /// The log lines that report a panic, which is a finding under every fault.
+    /// The log lines that report a panic. A panic fails the test, whatever fault was injected.
     pub fn panics(&self) -> Vec<String> {
         let logs = self.logs();
         let lines = logs.iter().flat_map(|log| log.lines());
@@ -326,7 +329,7 @@ impl Cluster {
         }
     }
 
-    /// Sets every node's clock to a random offset within that node's own bound.
+    /// Sets every node's clock to a random offset within that node's own `--max-clock-offset`.
     pub fn clocks_within_own_bounds(&self, random: &mut StdRng) {
         for node in &self.nodes {
             let most = nanos(self.nemesis.clock_bound(node.place).unwrap_or_default());

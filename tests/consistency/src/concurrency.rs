@@ -20,7 +20,7 @@ pub enum Mode {
 }
 
 impl Concurrency {
-    /// The mode of a workload's client with this index.
+    /// The concurrency mode of the client with index `client` within its workload.
     pub fn mode(self, client: usize) -> Mode {
         match self {
             Concurrency::Optimistic => Mode::Optimistic,

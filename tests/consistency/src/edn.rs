@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use checkers::{History, Operation, Status, Transaction};
 
-/// Formats a history with one event per line.
+/// Formats a transaction history as EDN, with one event per line.
 pub fn write(history: &History) -> String {
     let mut events: Vec<(u32, &Transaction, bool)> = Vec::new();
     for one in &history.transactions {

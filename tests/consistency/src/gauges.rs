@@ -11,8 +11,9 @@ pub const TICK: Duration = Duration::from_secs(5);
 
 const MIB: f64 = 1_048_576.0;
 
-/// A resource and its limit. The limits allow for a row cache and a block cache of 256 MiB each,
-/// and for a connection, a few handles and an occasional thread per client.
+/// A resource of a node, and the limit for its use. The limits leave room for a row cache and a
+/// block cache of 256 MiB each. For each client, they allow one connection, a few file handles and
+/// an occasional thread.
 struct Kind {
     what: &'static str,
     of: fn(&Gauge) -> f64,
@@ -25,8 +26,9 @@ const KINDS: [Kind; 4] = [
     Kind { what: "threads", of: |gauge| gauge.threads as f64, most: 512.0 },
     Kind { what: "disk, MiB", of: |gauge| gauge.disk as f64 / MIB, most: 8_192.0 },
 ];
-/// A resource counts as leaking if its median use grows between the second and the last third of a
-/// run by this factor, and also by the fraction `SHARE_OF_MOST` of its limit.
+/// A resource counts as leaking if its median use in the last third of a test run exceeds that in
+/// the second third in two ways: by this factor, and by the fraction `SHARE_OF_MOST` of the
+/// resource's limit.
 const GROWTH: f64 = 1.5;
 const SHARE_OF_MOST: f64 = 0.25;
 

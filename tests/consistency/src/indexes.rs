@@ -23,7 +23,7 @@ pub const SCHEMA: &str = "drop table if exists items;
     create index items_a on items (a);
     create index items_b on items (b, a)";
 
-/// The workload and its findings.
+/// The index workload, with the violations that it has found.
 #[derive(Default)]
 pub struct Indexes {
     findings: RefCell<Vec<String>>,

@@ -1,5 +1,5 @@
-//! Injects the faults of a nemesis repeatedly, until their count is reached or the clients have
-//! ended.
+//! Injects faults of the chosen kind (the nemesis) repeatedly, until the required number is reached
+//! or the clients have stopped.
 
 use std::time::{Duration, Instant};
 
@@ -17,16 +17,18 @@ use crate::proxy::ProxyControl;
 use crate::scenarios::{self, Availability};
 use crate::timeline::{Fault, Timeline};
 
-/// The random gap between two faults, which is added to the plan's pause.
+/// The range of the random delay between two faults, in milliseconds. The delay is added to the
+/// minimum pause that the test run's plan specifies.
 const GAP_MS: std::ops::Range<u64> = 150..900;
 /// How often the clients' progress is checked between faults.
 const POLL: Duration = Duration::from_millis(10);
-/// The probability that one turn of `Nemesis::Storm` kills a query processor. It is small because
-/// the supervisor backs off after crashes in close succession.
+/// The probability that `Nemesis::Storm` kills a query processor each time that a fault is due. It
+/// is small because the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
-/// The time allowed for one fault of the mixed nemesis, which has fourteen kinds of faults of a few
-/// seconds each. To be valid, a run must inject one kind of fault for each period of `MIXED_LIMIT`
-/// plus two pauses that it lasts, up to `MIXED_KINDS` kinds.
+/// The time allowed for one fault of `Nemesis::Mixed`, which has fourteen kinds of faults of a few
+/// seconds each. A test run is valid only if it injects enough different kinds. It needs one kind,
+/// plus one for each time that `MIXED_LIMIT` and two pauses fit into its duration, but at most
+/// `MIXED_KINDS`.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
 /// The duration of a long pause. It often exceeds the lease of an advisory lock, and is always
@@ -37,7 +39,7 @@ const LONG_PAUSE_MS: std::ops::Range<u64> = 6_000..13_000;
 #[derive(Clone, Debug, Default)]
 pub struct FaultLog {
     pub faults: u64,
-    /// The faults that have a start and an end.
+    /// The injected faults that had a distinct start and end, with their time ranges.
     pub timeline: Vec<Fault>,
     /// Behaviour of a node that no fault explains.
     pub findings: Vec<String>,
@@ -49,8 +51,9 @@ pub struct FaultLog {
 }
 
 impl FaultLog {
-    /// The number of faults that count towards the target in [`crate::Length::Counts`]. `replaced`
-    /// returns the number of query processors replaced during the run.
+    /// The number of faults so far that count towards the number required by
+    /// [`crate::Length::Counts`]. For the nemeses that recycle query processors, each replacement
+    /// counts as a fault; the callback `replaced` returns their number.
     fn counted(&self, nemesis: Nemesis, replaced: impl FnOnce() -> u64) -> u64 {
         match nemesis {
             Nemesis::Storm if self.timeline.is_empty() => 0,
@@ -128,8 +131,8 @@ pub(crate) fn inject_faults(
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
         fault_log.wait_for(&cluster, progress, begun, is_due);
-        // Check for completion only after the wait. A clock jump stays in effect until the next
-        // fault, so the last one needs this wait to affect the clients.
+        // Check whether all faults are done only after the wait above. A clock jump stays in effect
+        // until the next fault, so without that wait the last jump would never affect the clients.
         let is_complete = progress.wanted_faults().is_some_and(|wanted| {
             let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
             !fault_log.findings.is_empty() || fault_log.counted(nemesis, replaced) >= wanted
@@ -154,8 +157,8 @@ pub(crate) fn inject_faults(
                 &mut fault_log.availability,
             )
             .map(|()| true),
-            // A storm kills a query processor on its first turn, so that even a short run has a
-            // kill. Later turns do so with probability `STORM_KILLS`.
+            // `Nemesis::Storm` always kills a query processor the first time, so that even a short
+            // test run has a kill. After that, it does so with probability `STORM_KILLS`.
             false
                 if kind == Nemesis::Storm
                     && !fault_log.timeline.is_empty()
@@ -172,8 +175,9 @@ pub(crate) fn inject_faults(
         let is_over = kind == Nemesis::Switchover && outcome == Ok(false);
         match outcome {
             Ok(true) => fault_log.timeline.push(Fault { kind, from, to: begun.elapsed() }),
-            // No write was torn in time, so the node was killed instead. Record the kill as a
-            // fault, because a short run may have no time for another.
+            // The torn-write fault tore no write within its time limit, and killed the node
+            // instead. Record that kill as a fault, because a short test run may have no time for
+            // another.
             Ok(false) if (nemesis, kind) == (Nemesis::Mixed, Nemesis::Torn) => {
                 fault_log.timeline.push(Fault { kind: Nemesis::Kill, from, to: begun.elapsed() });
             }

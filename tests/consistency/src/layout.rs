@@ -7,7 +7,7 @@ use clap::ValueEnum;
 /// The one-way latency between regions.
 const BETWEEN_REGIONS: Duration = Duration::from_millis(15);
 
-/// The clusters that workloads run on.
+/// The cluster layouts on which the workloads can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Layout {
     /// A single node.
@@ -70,8 +70,8 @@ impl NodeSpec {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
     }
 
-    /// A region name that is unique to this node's zone. Using it as a home region keeps a journal
-    /// leader in that zone.
+    /// A region name that only this node's zone has. A test that makes this name a home region
+    /// keeps one journal's leader in that zone.
     pub fn zone_as_region(self) -> String {
         format!("{}-{}", self.region, self.zone)
     }

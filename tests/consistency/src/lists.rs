@@ -22,7 +22,7 @@ const KEYS: u64 = 8;
 /// The average number of appends to a key before the workload stops using that key.
 const APPENDS_PER_KEY: u64 = 12;
 const MOST_OPERATIONS: usize = 4;
-/// The number of keys per transaction of the final read.
+/// The number of keys that one transaction reads when all lists are read at the end of a test run.
 const FINAL_KEYS: u64 = 200;
 
 /// The isolation level that transactions request.
@@ -173,7 +173,7 @@ impl Lists {
         (status == Status::Committed).then_some(steps)
     }
 
-    /// Reads every key, so that the order of all appends is known.
+    /// Reads the final list of every key, which reveals the order of all appends.
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
         let end = self.first_key() + KEYS;
         for first in (0..end).step_by(FINAL_KEYS as usize) {
@@ -216,7 +216,8 @@ impl Lists {
     }
 }
 
-/// The minimum counts for a run of `seconds` fault-free seconds.
+/// The minimum numbers of commits, reads and dependencies between transactions that a test run must
+/// reach, given `seconds` seconds without faults.
 fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
     MinimumCoverage {
         committed: seconds * 10,
@@ -224,16 +225,16 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
         write_write: seconds * 2,
         write_read: seconds * 2,
         read_write: seconds * 2,
-        // Require a write skew only under snapshot isolation. Under SERIALIZABLE it would be an
-        // anomaly.
+        // Require that a write skew occurred only if the test runs under snapshot isolation. Under
+        // SERIALIZABLE, a write skew would be an anomaly.
         skews: if isolation == Isolation::Snapshot && seconds >= 10 { 1 } else { 0 },
         failed_per_mille: 5,
     }
 }
 
-/// Whether a history that is still being recorded will meet the minimum coverage `floors` when it
-/// ends. Counts only grow, but the fraction of failed transactions can fall, so twice the minimum
-/// fraction is required.
+/// Whether a transaction history that is still being recorded will meet the minimums in `floors`
+/// when it ends. Its counts can only grow. Its fraction of failed transactions can still fall, so
+/// this requires twice the minimum for that fraction.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })

@@ -31,8 +31,9 @@ const SECONDS_PER_MIGRATION: u64 = 15;
 const COPIES_PER_TABLE: u64 = 100;
 /// One in this many index builds is preceded by a large index build that is rolled back.
 const BUILDS_PER_ROLLBACK: u64 = 200;
-/// The padding per row in the index that is rolled back. It makes the index larger than the 8 MiB
-/// that a transaction buffers in memory, so that entries are written before the commit.
+/// The padding per row for the index build that the workload rolls back. It makes the index larger
+/// than the 8 MiB that a transaction buffers in memory, so index entries have already been written
+/// when the build is rolled back.
 const PADDING_BYTES: usize = 9_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,8 @@ use crate::scenarios;
 /// that a missing commit wait causes an anomaly.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
-/// The clock bounds of the first three nodes, for the nemeses with unequal bounds.
+/// The `--max-clock-offset` of the first three nodes, in milliseconds, for the faults that give the
+/// nodes different values.
 const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
 
 /// A kind of fault.
@@ -99,7 +100,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
-    /// All nemeses except those that exist only as [`scenarios`].
+    /// All kinds of faults, except those that are injected only by the failure [`scenarios`].
     pub const ALL: [Nemesis; 28] = [
         Nemesis::None,
         Nemesis::Kill,
@@ -206,7 +207,8 @@ impl Nemesis {
         self == Nemesis::FullDisk
     }
 
-    /// The options that the node with network index `place` needs for this nemesis.
+    /// The start options that a node needs for this kind of fault. `place` is the node's index in
+    /// the test network.
     pub fn options(self, place: usize) -> Options {
         let mut options = Options::adjudicators(4);
         if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed) {

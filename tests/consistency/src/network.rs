@@ -71,7 +71,7 @@ struct Pair {
     base_latency_micros: AtomicU64,
 }
 
-/// Controls all links; usable from any thread.
+/// Controls the simulated network links between all nodes. It can be used from any thread.
 #[derive(Clone)]
 pub struct Links {
     /// The link for each direction between two nodes, indexed as `pairs[from][to]`.
@@ -257,8 +257,8 @@ async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize,
     }
 }
 
-/// Relays one direction in order. Each chunk waits for its delay, and then until the link is
-/// unblocked.
+/// Relays the bytes of one direction of a connection, in order. Each chunk is held for the link's
+/// delay, and then for as long as the link is blocked.
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<LinkState>) {
     let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_IN_FLIGHT);
     let mut blocked = link.clone();
@@ -296,7 +296,8 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Rece
         () = read => {}
         () = &mut write => return,
     }
-    // As with TCP, bytes sent before the close are delivered first.
+    // The sender has closed the connection. As TCP would, deliver the bytes that are still queued,
+    // unless the link is blocked.
     let is_blocked = link.borrow().blocked;
     if !is_blocked {
         write.await;

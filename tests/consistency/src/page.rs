@@ -47,7 +47,7 @@ pub fn table(entries: &[Entry], layouts: &[Option<Layout>]) -> String {
     text + &totals(entries)
 }
 
-/// A table with a row for each failure scenario.
+/// Formats the report table, which has a row for each failure scenario.
 pub fn bad_days(entries: &[Entry], campaign: &Campaign, wiring: Wiring) -> String {
     let workloads: Vec<String> = campaign.groups.iter().flatten().copied().map(name).collect();
     let wired = match wiring {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn chart_draws_longer_latencies_higher() {
+    fn consistency_report_chart_draws_longer_latencies_higher() {
         let heights = [1, 10, 1_000].map(|millis| y(Duration::from_millis(millis)));
         assert!(heights[0] > heights[1] && heights[1] > heights[2] && heights[2] > 0.0);
     }

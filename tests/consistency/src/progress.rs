@@ -1,4 +1,5 @@
-//! When a run ends: after a time, or once enough faults and commits have been counted.
+//! Decides when a test run ends: after a given time, or once enough faults and commits have been
+//! counted.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,12 +8,12 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// This many commits, plus `COMMITS_PER_SECOND` for each fault-free second, are usually enough for
-/// a workload to reach its minimum coverage.
+/// With `BASE_COMMITS` commits, plus `COMMITS_PER_SECOND` for each second without faults, a
+/// workload has usually made enough commits and conflicts for its test run to be valid.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
-/// How long a `Length::Time` run may be extended on a busy machine, so that the workloads reach
-/// their minimum coverage.
+/// How long a test run of fixed duration (`Length::Time`) may be extended on a busy machine, so
+/// that the workloads reach their required numbers of commits and conflicts.
 const MAX_OVERTIME: Duration = Duration::from_secs(60);
 /// A `Length::Counts` run fails if it has not reached its counts within this time.
 const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
@@ -23,8 +24,8 @@ const COMMITS_PER_FAULT: u64 = 4;
 /// healed.
 const COMMITS_AFTER_FAULTS: u64 = 10;
 
-/// How long a run lasts. In both variants, the run also continues until each workload has reached
-/// its minimum coverage.
+/// How long a test run lasts. With either variant, the run also continues until each workload has
+/// made its required commits and conflicts.
 #[derive(Clone, Copy, Debug)]
 pub enum Length {
     /// Faults are injected one after another for at least this long.
@@ -42,13 +43,14 @@ impl Length {
         }
     }
 
-    /// The number of seconds without faults in which the workloads would do as much as in this run.
-    /// Each workload's minimum coverage (its required commits and conflicts) is defined per such
-    /// second.
+    /// Converts the length of this test run into the number of seconds that the workloads would
+    /// need for the same work without faults. The commits and conflicts that each workload must
+    /// reach are proportional to this number.
     pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
         match (self, nemesis) {
             (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
-            // Some faults stop all clients, so only a quarter of the time counts.
+            // Some faults stop all clients, so count only a quarter of the test run's duration as
+            // fault-free.
             (Length::Time(time), _) => time.as_secs() / 4,
             (Length::Counts { commits, .. }, _) => {
                 commits.saturating_sub(BASE_COMMITS) / COMMITS_PER_SECOND
@@ -64,7 +66,7 @@ pub(crate) struct Progress {
     undisturbed_seconds: u64,
     begun: Instant,
     workloads: Vec<WorkloadProgress>,
-    /// The commits of each workload when the last fault was healed.
+    /// Each workload's commit count at the time when the last fault was healed.
     commits_when_healed: OnceLock<Vec<u64>>,
     remaining_switchovers: Arc<AtomicU64>,
     have_clients_ended: AtomicBool,
@@ -73,8 +75,9 @@ pub(crate) struct Progress {
 #[derive(Default)]
 struct WorkloadProgress {
     commits: AtomicU64,
-    /// Once set, this is never cleared, so that all clients of the workload end together. A single
-    /// remaining client could not cause the required conflicts.
+    /// Whether the workload has done all that the test run requires. Once set, the flag is never
+    /// cleared, so that all clients of the workload stop together. A single remaining client could
+    /// not cause the required conflicts.
     is_complete: AtomicBool,
 }
 
@@ -111,9 +114,9 @@ impl Progress {
         let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
         match self.length {
             Length::Time(time) => {
-                // If the workload records a transaction history, estimate from its commit count
-                // whether it has reached its minimum coverage. Running the checker on a long
-                // history would stall all clients.
+                // For a workload that records a transaction history, do not run the checker to see
+                // whether it has enough commits and conflicts, because on a long history that would
+                // stall all clients. Estimate it from the commit count instead.
                 let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
                 let has_enough = || match work.has_history() {
                     true => has_commits,
@@ -135,8 +138,9 @@ impl Progress {
         }
     }
 
-    /// Whether every workload has committed enough since the previous fault began for the next one
-    /// to start. `commits_before` holds their commit counts at that time.
+    /// Whether the next fault may start, because every workload has made enough commits since the
+    /// previous fault began. `commits_before` holds the workloads' commit counts from when that
+    /// fault began.
     pub fn is_fault_due(&self, commits_before: &[u64]) -> bool {
         let has_advanced = |(now, before): (&u64, &u64)| *now >= before + COMMITS_PER_FAULT;
         matches!(self.length, Length::Time(_))
@@ -163,7 +167,8 @@ impl Progress {
         self.have_clients_ended.load(Ordering::Relaxed)
     }
 
-    /// Returns a finding if a `Length::Counts` run hit its deadline before it reached its counts.
+    /// Returns an error message if a test run with required counts of faults and commits
+    /// (`Length::Counts`) hit its deadline before it reached those counts.
     pub fn missed_deadline(&self, faults_done: usize) -> Option<String> {
         let Length::Counts { faults, commits } = self.length else { return None };
         self.workloads.iter().any(|one| !one.is_complete.load(Ordering::Relaxed)).then(|| {
@@ -180,7 +185,8 @@ mod tests {
     use super::*;
     use crate::workload::Workload;
 
-    /// A run with so few commits that no minimum coverage applies.
+    /// The length of a test run that is so short that no minimum number of commits or conflicts
+    /// applies beyond these counts.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]

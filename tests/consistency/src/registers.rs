@@ -194,7 +194,8 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
             findings.push(format!("version {version} of register {key} is {other} and {value}"));
         }
     }
-    // Reads reveal the versions that transactions of unknown outcome wrote.
+    // Fill in more versions from committed reads. They reveal which writes of unknown outcome took
+    // effect.
     for (status, access) in all() {
         if let Access::Saw { key, value, version } = *access
             && status == Status::Committed
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn register_checker_attributes_an_unseen_version_to_its_only_possible_writer() {
+    fn register_checker_attributes_an_unread_version_to_its_only_possible_writer() {
         let wrote = |key, value, version| Access::Wrote { key, value, version };
         let all = [
             done(0, Status::Unknown, vec![wrote(1, 10, 1), wrote(2, 11, 1)]),

@@ -23,10 +23,11 @@ const COUNTERS: u64 = 4;
 const MUTEXES: u64 = 2;
 /// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
-/// Each mode and isolation level must commit at least once per this many fault-free seconds.
+/// Each combination of concurrency mode and isolation level must commit at least once for every
+/// this many seconds without faults.
 const SECONDS_PER_COMMIT: u64 = 5;
-/// The minimum number of commits in any run. Each concurrency mode must also commit at least once
-/// at READ COMMITTED.
+/// The minimum number of commits that this workload must make in any test run. In addition, each
+/// concurrency mode must commit at least once at READ COMMITTED.
 const MIN_COMMITS: u64 = 15;
 
 pub const SCHEMA: &str =
@@ -55,8 +56,8 @@ impl Level {
     }
 }
 
-/// How a transaction locks a counter and computes the counter's next value, which it records as a
-/// ticket.
+/// How a transaction locks a counter and computes the counter's next value. The transaction also
+/// inserts that value into a table of tickets, where a duplicate reveals a lost update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// SELECT with this locking clause, then UPDATE to the value read plus one.
@@ -71,8 +72,8 @@ enum Form {
     Increment,
     /// LOCK TABLE, then a SELECT without a locking clause.
     TableLock,
-    /// Locks a row that is never updated with FOR UPDATE, as a mutex, and then reads the highest
-    /// counter value (ticket) issued so far.
+    /// Uses a row as a mutex: locks it with FOR UPDATE, but never updates it. Then reads the
+    /// highest counter value (ticket) issued so far.
     Mutex,
 }
 
@@ -106,7 +107,7 @@ struct Ticket {
     number: u64,
 }
 
-/// The row lock workload, with the attempts that it has recorded.
+/// The row lock workload, with the transactions that it has attempted and their outcomes.
 #[derive(Default)]
 pub struct RowLocks {
     attempts: RefCell<Vec<Attempt>>,
@@ -151,7 +152,7 @@ impl RowLocks {
     }
 
     /// The numbers of commits and of serialization failures, by concurrency mode and isolation
-    /// level. Modes that made no attempt are left out.
+    /// level. A concurrency mode in which no transaction ran is left out.
     fn counts(&self) -> BTreeMap<(Mode, Level), (u64, u64)> {
         let mut counts: BTreeMap<_, (u64, u64)> = BTreeMap::new();
         let conflict = Outcome::Failed(Some("40001".to_owned()));
@@ -188,8 +189,8 @@ impl RowLocks {
 impl Attempt {
     fn choose(mode: Mode, random: &mut StdRng) -> Attempt {
         let form = *FORMS.choose(random).expect("there are forms");
-        // `Form::Mutex` needs READ COMMITTED. As in PostgreSQL, only that level takes a new
-        // snapshot after waiting for a lock.
+        // A transaction that uses a row lock as a mutex (`Form::Mutex`) must run at READ COMMITTED.
+        // As in PostgreSQL, only that level takes a new snapshot after waiting for a lock.
         let level = match form == Form::Mutex || random.random_bool(0.4) {
             true => Level::ReadCommitted,
             false => *Level::ALL.choose(random).expect("there are levels"),

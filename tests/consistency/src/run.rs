@@ -1,4 +1,5 @@
-//! One run: concurrent workloads under one nemesis, followed by the checks.
+//! One test run: runs workloads concurrently under one kind of fault (the nemesis), and then checks
+//! their results.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -58,7 +59,7 @@ impl Plan {
     }
 }
 
-/// The state after clients and faults have ended.
+/// The state of a test run after its clients have stopped and its faults have ended.
 pub(crate) struct FinishedRun {
     /// Each workload, with the number of transactions that its clients attempted.
     pub works: Vec<(Work, u64)>,

@@ -38,7 +38,8 @@ const REACTION_LIMIT: Duration = Duration::from_secs(20);
 /// Injects one fault and repairs it. An error describes how the nodes misbehaved.
 type Procedure = fn(&mut Scenario<'_>) -> Result<(), String>;
 
-/// Each scenario's nemesis, procedure and required reaction.
+/// The failure scenarios. Each has its kind of fault, the function that runs it, and a description
+/// of how the cluster must react.
 const SCENARIOS: [(Nemesis, Procedure, &str); 15] = [
     (Nemesis::OldData, identity::old_data, "exit 6, `older than`"),
     (Nemesis::Stranger, identity::stranger, "not taken for a member; exit 6, `another cluster`"),
@@ -61,13 +62,13 @@ const SCENARIOS: [(Nemesis, Procedure, &str); 15] = [
     (Nemesis::NoQuorum, outages::no_quorum, "57P03 or 08007 only, until a second node is back"),
 ];
 
-/// The nemeses of all scenarios.
+/// The kinds of faults (nemeses) for which a failure scenario exists.
 pub fn nemeses() -> Vec<Nemesis> {
     SCENARIOS.iter().map(|(nemesis, ..)| *nemesis).collect()
 }
 
-/// Describes how the cluster must react to the fault in the failure scenario of `nemesis`. Returns
-/// `None` if the nemesis has no scenario.
+/// Describes how the cluster must react to the fault `nemesis` in a failure scenario. Returns
+/// `None` if there is no scenario for this kind of fault.
 pub fn reaction(nemesis: Nemesis) -> Option<&'static str> {
     SCENARIOS.iter().find(|(one, ..)| *one == nemesis).map(|(.., reaction)| *reaction)
 }
@@ -77,7 +78,8 @@ pub fn reaction(nemesis: Nemesis) -> Option<&'static str> {
 pub struct Availability {
     /// The number of faults that hit a node that was leading a journal.
     pub leaders_hit: u64,
-    /// The longest commit on a healthy node during a fault; `None` if no node was healthy.
+    /// The duration of the slowest commit on a healthy node during a fault; `None` if no node was
+    /// healthy.
     pub longest: Option<Duration>,
     /// The number of times that a node at either end of a cut link failed to commit during the cut.
     pub stopped_ends: u64,
@@ -105,12 +107,14 @@ struct Scenario<'a> {
     /// node id.
     victim: usize,
     number: u64,
-    /// Selects the variant, 0 or 1, of a fault that has two.
+    /// Which of the fault's two variants to inject: 0 or 1. A fault with only one variant ignores
+    /// it.
     form: usize,
 }
 
-/// Runs one scenario, and requires a healthy cluster before and after it. `seed` selects which of
-/// the fault's two variants comes first.
+/// Runs one failure scenario, and requires a healthy cluster before and after it. A scenario's
+/// fault can have two variants, which successive calls take in turn. `seed` selects which variant
+/// comes first.
 pub(crate) fn once(
     nemesis: Nemesis,
     turn: usize,
@@ -125,8 +129,9 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // Choose one of the fault's two variants. With this formula both variants occur in the first
-    // two turns, and both occur with a leader as the victim in the first three turns.
+    // Choose one of the fault's two variants. `turn` counts the injections of this fault. With this
+    // formula, both variants occur within the first two turns. Within the first three turns, both
+    // also occur with a leader as the victim.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
@@ -167,7 +172,8 @@ impl Scenario<'_> {
         (0..self.cluster.nodes.len()).collect()
     }
 
-    /// The indexes of all nodes but the victim, with a witness last.
+    /// The indexes of all nodes except the victim, the node that suffers the fault. Nodes that
+    /// serve no SQL, such as a witness, come last.
     fn others(&self) -> Vec<usize> {
         let mut others = self.all_nodes();
         others.remove(self.victim);
@@ -180,7 +186,8 @@ impl Scenario<'_> {
         &self.cluster.nodes[self.others()[0]]
     }
 
-    /// The links from the victim to each other node, as pairs of indexes into `Network::places`.
+    /// The network links from the victim (the node that suffers the fault) to each other node, as
+    /// pairs of indexes into `Network::places`.
     fn pairs(&self) -> Vec<(usize, usize)> {
         let place = |index: usize| self.cluster.nodes[index].place;
         self.others().into_iter().map(|other| (place(self.victim), place(other))).collect()
@@ -221,7 +228,8 @@ impl Scenario<'_> {
         })
     }
 
-    /// [`Scenario::expect_commits`] for all nodes but the victim.
+    /// Like [`Scenario::expect_commits`]: injects `fault`, and requires every node except the
+    /// victim to keep committing.
     fn expect_others_commit(
         &mut self,
         fault: impl FnOnce(&mut Self) -> Result<(), String>,

@@ -21,14 +21,15 @@ use crate::session::{Outcome, Session, number};
 /// How far each `setval` advances the sequence. It exceeds the values that `nextval` and the nodes'
 /// reserved blocks can use between two calls, so the sequence never moves backwards.
 const JUMP: u64 = 1 << 32;
-/// Each operation must succeed at least once per this many fault-free seconds.
+/// Each kind of operation on the sequence must succeed at least once for every this many seconds
+/// without faults.
 const SECONDS_PER_OPERATION: u64 = 10;
 const THINK_TIME_MS: u64 = 20;
 
 pub const SCHEMA: &str =
     "drop schema if exists counters cascade; create schema counters; create sequence counters.s0";
 
-/// The acknowledged state of one sequence.
+/// What the clients know about one sequence from the calls that the server has acknowledged.
 #[derive(Default)]
 struct Sequence {
     number: u64,
@@ -39,7 +40,7 @@ struct Sequence {
     has_unknown_setval: Cell<bool>,
 }
 
-/// The workload and its findings.
+/// The sequence workload, with the violations that it has found.
 #[derive(Default)]
 pub struct Sequences {
     current: RefCell<Rc<Sequence>>,

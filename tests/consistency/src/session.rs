@@ -27,7 +27,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// The keys by which each client's statement can be cancelled.
+/// Each client's cancel token, with which its running statement can be cancelled.
 pub type CancelTokens = Rc<RefCell<Vec<Option<CancelToken>>>>;
 
 /// A row of a simple query: text or NULL.
@@ -104,7 +104,7 @@ impl Session {
         true
     }
 
-    /// Whether the connection of the last transaction was kept.
+    /// Whether the session still has the connection on which its last transaction ran.
     pub fn is_connected(&self) -> bool {
         self.connection.is_some()
     }

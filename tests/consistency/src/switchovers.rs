@@ -39,8 +39,8 @@ fn form(specs: &[NodeSpec], founding: &[&str]) -> Vec<Server> {
 }
 
 impl Cluster {
-    /// Starts a primary and a standby cluster, each with this layout and without network delays,
-    /// for a test with `count` switchovers.
+    /// Starts a primary and a standby cluster for a test with `count` switchovers. Both clusters
+    /// have the nodes of `layout`, without network delays.
     pub fn for_switchovers(layout: Layout, count: u64) -> Cluster {
         let (specs, folder) = (layout.specs(), tempfile::tempdir().expect("a directory"));
         let mut servers = form(specs, &[]);
@@ -72,7 +72,7 @@ impl Cluster {
         let serving = standby.iter().filter(|node| node.spec.serves_sql());
         let serving: Vec<&Server> = serving.map(|node| &*node.server).collect();
         let before = writes(&serving);
-        // Each of the standby's nodes gets the command in turn.
+        // Successive switchovers to a cluster send the command to each of its SQL nodes in turn.
         let node = serving[pair.done / 2 % serving.len()];
         let finished = command::run(&node.data_directory(), &["cluster", "switchover", "--json"]);
         pair.done += 1;

@@ -17,7 +17,7 @@ const RIVALS: u64 = 4;
 pub const SCHEMA: &str = "drop table if exists people;
     create table people (id bigint primary key, name text not null unique)";
 
-/// The workload, and the outcome of each insert.
+/// The unique-constraint workload, with the outcome of each insert.
 #[derive(Default)]
 pub struct Unique {
     outcomes: RefCell<BTreeMap<u64, Reported>>,

@@ -31,7 +31,8 @@ pub struct Report {
     /// Findings about the nodes themselves, as opposed to the findings of a workload's checker.
     pub findings: Vec<String>,
     pub timeline: Timeline,
-    /// The total number of faults, and the time ranges of the faults that have a start and an end.
+    /// The total number of faults injected, and the time range of each fault that had a distinct
+    /// start and end.
     pub faults: (u64, Vec<Fault>),
     /// The samples of resource use.
     pub gauges: Vec<Gauge>,

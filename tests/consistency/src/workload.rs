@@ -15,7 +15,7 @@ use crate::sequences::{self, Sequences};
 use crate::session::Session;
 use crate::unique::{self, Unique};
 
-/// A kind of client transaction, with its checker.
+/// A workload: a kind of client transaction, together with the checker for its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
     /// List-append under snapshot isolation.
@@ -81,7 +81,7 @@ impl Workload {
     }
 }
 
-/// A running workload, with its log.
+/// A running workload, with the results that it has recorded for its checker.
 pub enum Work {
     Lists(Lists),
     Registers(Registers),
@@ -96,7 +96,7 @@ pub enum Work {
 
 /// The result of a workload's checker.
 pub struct Evaluation {
-    /// The counts, as a line of the report.
+    /// A summary of what the workload did and checked, as one line of the report.
     pub summary: String,
     /// The violations that the workload's checker found.
     pub findings: Vec<String>,
@@ -157,12 +157,14 @@ impl Work {
         }
     }
 
-    /// Whether [`Work::has_enough`] has to run the checker on a history.
+    /// Whether this workload records a transaction history. For such a workload,
+    /// [`Work::has_enough`] has to run the checker on that history.
     pub fn has_history(&self) -> bool {
         matches!(self, Work::Lists(_) | Work::Registers(_))
     }
 
-    /// Whether the workload has reached its minimum coverage for `seconds` fault-free seconds.
+    /// Whether the workload has made as many commits and conflicts as are required of a test run
+    /// with `seconds` seconds without faults.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
             Work::Lists(work) => work.has_enough(seconds),
@@ -177,7 +179,8 @@ impl Work {
         }
     }
 
-    /// Runs the checker, and requires the minimum coverage for `seconds` fault-free seconds.
+    /// Runs the workload's checker. It also requires as many commits and conflicts as a test run of
+    /// `seconds` seconds without faults must have.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
             Work::Lists(work) => work.evaluate(seconds),

@@ -1,5 +1,6 @@
-//! The consistency tests of CI: every workload under the most productive faults, each injected a
-//! fixed number of times. `cargo xtask blackbox` runs all faults, for longer.
+//! The consistency tests that CI runs: every workload under the faults that are most likely to
+//! reveal bugs, each injected a fixed number of times. `cargo xtask blackbox` runs all faults, for
+//! longer.
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1, S2
 
@@ -35,8 +36,9 @@ fn run_valid(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     (report, cluster)
 }
 
-/// Runs all transaction workloads under each of `nemeses` in turn, with the given number of faults.
-/// The nodes start with the options of `started_for`, which must suit every one of `nemeses`.
+/// Runs the workloads that only read and write rows under each kind of fault in `nemeses`, injected
+/// the given number of times. The nodes are started once, with the options for the fault
+/// `started_for`, so those options must suit every fault in `nemeses`.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
     let mut cluster = Cluster::start(layout, started_for);
     for (nemesis, faults) in nemeses {
@@ -113,18 +115,18 @@ fn in_mixed_modes(nemesis: Nemesis, faults: u64, cluster: Cluster) {
 }
 
 #[test]
-fn mixed_modes_lose_no_update_when_nodes_are_killed() {
+fn optimistic_and_locking_sessions_lose_no_update_when_nodes_are_killed() {
     in_mixed_modes(Nemesis::Kill, 3, Cluster::start(Layout::Three, Nemesis::Kill));
 }
 
 #[test]
-fn mixed_modes_lose_no_update_when_the_leader_is_paused_beyond_the_lock_lease() {
+fn optimistic_and_locking_sessions_lose_no_update_when_the_leader_pauses_beyond_the_lock_lease() {
     let cluster = Cluster::for_scenarios(Layout::Three, Nemesis::LongPause, Wiring::Loopback);
     in_mixed_modes(Nemesis::LongPause, 1, cluster);
 }
 
-/// Runs one scenario with the leader as its victim. It uses loopback, so the test is the same with
-/// and without root.
+/// Runs one failure scenario, in which the leader is the node that suffers the fault. The nodes are
+/// connected over loopback, so the test is the same with and without root.
 fn run_scenario(nemesis: Nemesis) {
     let plan = plan(nemesis, 1, &[Workload::Bank, Workload::Append]);
     run_valid(&plan, Cluster::for_scenarios(Layout::Three, nemesis, Wiring::Loopback));

@@ -209,7 +209,8 @@ mod tests {
         vec![Script { area: "area".to_owned(), name: "file".to_owned(), statements }]
     }
 
-    /// Answers to `CORPUS`, in which the query returns `value`.
+    /// Builds fake PostgreSQL answers to the statements in `CORPUS`. The query among them returns
+    /// `value`.
     fn reference(version: &str, value: &str) -> Reference {
         let rows = vec![vec![Some(value.as_bytes().to_vec())]];
         let columns = vec![vec![Column { name: "x".to_owned(), type_oid: 25, modifier: -1 }]];

@@ -21,12 +21,13 @@ const FLOAT_TYPES: [u32; 2] = [700, 701];
 const FLOAT_ARRAY_TYPES: [u32; 2] = [1021, 1022];
 const UNIQUE_VIOLATION: &str = "23505";
 
-/// A server's canonical answers to one statement.
+/// A server's answers to one statement, in canonical form: without the details that vary between
+/// executions and servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     pub text: Outcome,
-    /// The rows or the error of a second execution in binary format, if the statement is repeatable
-    /// and returned rows.
+    /// The result of executing the statement a second time, with binary result format. `None`
+    /// unless the statement is safe to repeat and returned rows.
     pub binary: Option<Outcome>,
 }
 

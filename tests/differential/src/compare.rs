@@ -133,7 +133,8 @@ fn compare_notices(left: &Answer, right: &Answer, found: &mut Vec<Difference>) {
     found.push(difference(if agree { Kind::Message } else { Kind::Notice }, postgres, quorate));
 }
 
-/// Compares the rows and SQLSTATEs of two canonical answers in binary format.
+/// Compares the rows and SQLSTATEs that the two servers returned for a statement executed with
+/// binary result format. Both answers must already be normalized.
 pub fn compare_binary(postgres: &Outcome, quorate: &Outcome) -> Option<Difference> {
     let (left, right) = match (postgres, quorate) {
         (Ok(left), Ok(right)) => (left, right),

@@ -19,8 +19,8 @@ const MAX_EXPANSIONS: usize = 5_000;
 /// The flags that a `--! …` line sets for the next statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// `text-only`: skip the second run in binary format, which would have side effects or another
-    /// result.
+    /// Set by the flag `text-only`: do not execute the statement a second time in binary format,
+    /// because that would have side effects or give another result.
     pub is_text_only: bool,
 }
 
@@ -47,7 +47,7 @@ impl Statement {
     }
 }
 
-/// One SQL file of the corpus. Its `area` is the folder that contains it.
+/// One SQL file of the test corpus. `area` is the name of the folder that contains the file.
 #[derive(Debug)]
 pub struct Script {
     pub area: String,

@@ -15,7 +15,8 @@ struct File {
     known: Vec<Known>,
 }
 
-/// A difference that is intended, or whose reason is recorded.
+/// A known difference between Quorate's and PostgreSQL's answers, with its recorded reason. It may
+/// be intended.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {

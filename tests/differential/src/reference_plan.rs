@@ -272,8 +272,8 @@ enum Verdict {
 fn verdict(reference: &Rows, normal: &Rows) -> Verdict {
     match (reference, normal) {
         (Err(Failure::Broken(_)), _) | (_, Err(Failure::Broken(_))) => Verdict::Differ,
-        // Only the reference plan may fail on its own: an optimization may avoid an error, but must
-        // not introduce one.
+        // A query that fails only under the unoptimized reference plan is not a bug. An
+        // optimization may avoid an error, but must not introduce one.
         (Err(Failure::Refused(_)), _) => Verdict::Refused,
         (Ok(_), _) if reference == normal => Verdict::Agree,
         (Ok(_), _) => Verdict::Differ,
@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_comparison_accepts_reference_plan_error_but_not_normal_plan_error() {
+    fn plan_comparison_accepts_an_error_of_the_unoptimized_plan_but_not_of_the_optimized_plan() {
         let (none, one): (Rows, Rows) = (Ok(Vec::new()), Ok(vec![vec![None]]));
         let refused: Rows = Err(Failure::Refused(String::new()));
         let broken: Rows = Err(Failure::Broken(String::new()));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_deterministic_for_a_seed() {
+    fn generated_plan_comparison_queries_are_deterministic_for_a_seed() {
         let queries = |seed| {
             let schema = Schema::draw(seed, &mut StdRng::seed_from_u64(seed));
             let mut generator = Generator::new(&schema, StdRng::seed_from_u64(seed));

@@ -28,10 +28,11 @@ pub struct Servers {
     pub quorate: Instance,
 }
 
-/// A running server. One that was started here stops when this is dropped.
+/// A running server. If this program started the server, dropping this value stops it.
 pub struct Instance {
     pub address: Address,
-    // A tuple drops in order, so the process stops before its folder is removed.
+    // The server process and its folder, if this program started the server. A tuple's fields drop
+    // in order, so the process stops before its folder is removed.
     started: Option<(Server, TempDir)>,
 }
 
@@ -119,7 +120,7 @@ impl Instance {
         Ok(instance)
     }
 
-    /// The server's current and peak memory, if it was started here.
+    /// The server's current and peak memory use. `None` unless this program started the server.
     pub fn memory(&self) -> Option<String> {
         self.started.as_ref().and_then(|(process, _)| peak_memory(process.id()))
     }

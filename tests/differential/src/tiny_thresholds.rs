@@ -18,7 +18,8 @@ impl Options {
         let Some(seed) = self.tiny_thresholds else { return Vec::new() };
         vec![
             format!("--tiny-thresholds={seed}"),
-            // No statement here reads the past, so old versions can be collected at once.
+            // No statement in these tests reads as of a past time, so old row versions can be
+            // garbage collected almost at once.
             "--version-retention=1s".to_owned(),
             // Use long leases, so that a stall of the machine does not abort a transaction.
             "--large-commit-lease=1min".to_owned(),

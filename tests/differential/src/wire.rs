@@ -1,8 +1,9 @@
-//! Runs statements through `pg-client`, and collects everything that is compared into an
-//! [`Answer`].
+//! Runs statements through `pg-client`, and collects into an [`Answer`] every part of the response
+//! that the differential test compares.
 //!
-//! Drivers hide much of it: the type OIDs of columns, command tags, notices, error positions and
-//! the bytes of the binary format. Connections use neither TLS nor a password.
+//! An ordinary driver would hide many of these parts: the type OIDs of columns, command tags,
+//! notices, error positions and the bytes of the binary format. Connections use neither TLS nor a
+//! password.
 
 use std::net::TcpStream;
 use std::time::Duration;

@@ -10,13 +10,13 @@ use tests::{Server, forming, global};
 
 const USAGE: &str =
     "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|answers";
-/// Options that the golden scripts depend on.
+/// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
 const OBJECTS: [&str; 7] =
     ["homes", "objects", "objects-5", "options", "expressions", "bulk", "spread"];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
-/// Longer than a node takes to make storage durable, and to archive its commits.
+/// A pause that is long enough for a node to make storage durable and to archive its commits.
 const SETTLE: Duration = Duration::from_secs(3);
 
 #[tokio::main]
@@ -93,8 +93,8 @@ async fn roles(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &named[..6]);
 }
 
-/// Writes the golden archive of a primary and its standby. It makes one switchover, so that both
-/// clusters have a history of two epochs.
+/// Writes the golden archive of a primary and its standby. It makes one switchover, so that the
+/// replication history of both clusters includes a change of primary.
 async fn standby(mut deployment: Deployment, archive: &str) {
     let [mut standby, mut primary] =
         ["standby", "primary"].map(|name| deployment.prepare(name, false, &[]));
@@ -188,8 +188,8 @@ async fn crash<const N: usize>(servers: [&mut Server; N], sessions: Vec<Sessions
     }
 }
 
-/// Starts the node with `option` set to the peer's address. The option applies to the first start
-/// only and is not packed.
+/// Starts the node with `option` set to the peer's address. The option applies only to this start:
+/// it is not recorded in the golden archive.
 fn start_with(server: &mut Server, option: &str, peer: &Server) {
     server.options_mut().more.extend([option.to_owned(), peer.node_address().to_string()]);
     server.restart();

@@ -100,7 +100,8 @@ async fn run(client: &Client, sql: &str) -> usize {
 }
 
 impl Change {
-    /// Makes the change while clients write.
+    /// Applies the schema change while `clients` clients write to the table, and checks the table
+    /// afterwards.
     pub async fn make(&self, server: &Server, model: Model, clients: i64) -> (Model, Outcome) {
         let client = connect(server).await;
         let writers = Writers::start(server, model, clients).await;

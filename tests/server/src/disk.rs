@@ -55,8 +55,8 @@ impl Disk {
         let is_filled = (0..FILL_TRIES).any(|_| {
             let taken = file.metadata().expect("its length").len();
             let wanted = self.free().saturating_sub(left);
-            // Allocates half at a time, because a failed `fallocate` releases all that it
-            // allocated.
+            // Allocate only half of the remaining space at a time, because a failed `fallocate`
+            // releases all that it allocated.
             let step = if wanted > LAST_STEP_BYTES {
                 (wanted / 2).next_multiple_of(LAST_STEP_BYTES)
             } else {

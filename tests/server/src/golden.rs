@@ -1,4 +1,5 @@
-//! Data that earlier releases wrote, and the SQL scripts beside it. See `golden/README.md`.
+//! Golden data: data directories and archives that earlier releases wrote, and the SQL scripts that
+//! write and read them. See `golden/README.md`.
 
 mod deployment;
 mod script;

@@ -74,8 +74,8 @@ fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 #[expect(unsafe_code, reason = "rustix has no safe unshare")]
 fn unshare_network() -> io::Result<()> {
-    // SAFETY: only unsharing the table of file descriptors can harm other threads, and that stays
-    // shared.
+    // SAFETY: `unshare` is unsound only if it unshares the file descriptor table, which could harm
+    // other threads. This call unshares only the network namespace.
     Ok(unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?)
 }
 

@@ -35,7 +35,7 @@ INSERT INTO pgbench_history VALUES (:tid, 1, :aid, :delta, CURRENT_TIMESTAMP, :r
 END;
 ";
 
-/// One pgbench process.
+/// The result of one execution of pgbench.
 #[derive(Debug)]
 pub struct Run {
     id: u64,
@@ -102,7 +102,7 @@ impl Pgbench {
         Pgbench { stop, good_runs, thread: Some(thread) }
     }
 
-    /// Waits until another run has ended with commits and without an error.
+    /// Waits until one more execution of pgbench has ended with commits and without an error.
     pub fn progress(&self) {
         let good = || self.good_runs.load(Ordering::Relaxed);
         let before = good();
@@ -121,7 +121,8 @@ impl Drop for Pgbench {
     }
 }
 
-/// Panics unless the node has the transactions of each run, and balances that add up.
+/// Panics unless the node has stored the acknowledged transactions of every pgbench run, and
+/// pgbench's balances add up.
 pub async fn verify(server: &Server, runs: &[Run]) {
     let client = connect(server).await;
     let counts =

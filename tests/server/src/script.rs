@@ -30,7 +30,7 @@ pub enum Protocol {
     Extended,
 }
 
-/// A named table of steps.
+/// A test script: a named list of statements, each with its session and its expected result.
 #[derive(Clone, Copy, Debug)]
 pub struct Script {
     pub name: &'static str,
@@ -46,7 +46,8 @@ pub(crate) enum Outcome {
     Blocked,
 }
 
-/// Runs all scripts in one protocol and returns a message for each step with an unexpected result.
+/// Runs all scripts over `protocol` (simple or extended), and returns a message for each step with
+/// an unexpected result.
 pub async fn deviations(server: &Server, scripts: &[Script], protocol: Protocol) -> Vec<String> {
     let mut found = Vec::new();
     for script in scripts {
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn script_step_with_an_unexpected_outcome_is_reported() {
+    fn sql_test_script_runner_reports_a_step_with_an_unexpected_outcome() {
         let failed = Outcome::Failed("40001".to_owned());
         for (outcome, expected, holds) in [
             (&failed, "40001", true),

@@ -324,7 +324,7 @@ impl Drop for Server {
     }
 }
 
-/// `quorate start --data-dir DIR`, to which the caller adds the rest.
+/// Builds the command `quorate start --data-dir DIR`. The caller adds any further arguments.
 pub fn start_command(data_directory: &Path) -> Command {
     start_command_of(program(), data_directory)
 }

@@ -7,8 +7,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The name of the calling test. Panics unless the test is in a `needs_setup` module, because only
-/// the tier of those tests runs `tests/setup`.
+/// The name of the calling test. Panics unless the test is in a module named `needs_setup`, because
+/// only tests in such modules may depend on the script `tests/setup`.
 fn test_name() -> String {
     let thread = std::thread::current();
     let test = thread.name().expect("the harness names each thread after its test");

@@ -67,7 +67,8 @@ pub fn process_of(data_dir: &Path) -> Option<i32> {
     std::io::read_to_string(lock).ok()?.trim().parse().ok()
 }
 
-/// Whether the node of a data directory runs this very file.
+/// Whether the node that runs on `data_dir` is executing the file `binary`. Files are compared by
+/// device and inode.
 pub fn runs(data_dir: &Path, binary: &Path) -> bool {
     let file = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     process_of(data_dir)

@@ -230,7 +230,7 @@ impl Wire {
         other.until_closed(READ_LIMIT);
     }
 
-    /// Whether unread input is there or arrives within the limit.
+    /// Whether unread data from the server is already available, or arrives within `limit`.
     pub fn has_answer(&self, limit: Duration) -> bool {
         self.stream.set_read_timeout(Some(limit)).expect("set the read timeout");
         let found = !self.decoder.buffered().is_empty() || self.stream.peek(&mut [0]).is_ok();
@@ -288,7 +288,7 @@ pub mod frontend {
         encoder::parse(name, sql, types).expect(ENCODABLE)
     }
 
-    /// Bind with explicit format codes for parameters and results.
+    /// Encodes a Bind message with explicit format codes for parameters and results.
     pub fn bind_as(
         portal: &str,
         statement: &str,

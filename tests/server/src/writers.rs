@@ -34,7 +34,8 @@ pub struct Model {
     changed: HashMap<i64, Option<i64>>,
     /// Rows whose last write has an unknown outcome.
     in_doubt: BTreeSet<i64>,
-    /// The acknowledged increments of row 0, and those with an unknown outcome.
+    /// The increments of row 0, which all writers share: first the acknowledged ones, then the ones
+    /// with an unknown outcome.
     added: (i64, i64),
 }
 
@@ -176,7 +177,8 @@ async fn write(
     stop: Arc<AtomicBool>,
     stats: Arc<Mutex<WriteStats>>,
 ) -> Model {
-    // Any seed works, because each run is checked against its own model.
+    // Any seed works, because the table is checked against a model of the writes that were actually
+    // made.
     let mut random = StdRng::seed_from_u64(number.cast_unsigned());
     let known = model.changed.keys().max().copied().unwrap_or(0).max(model.rows);
     let mut next = (known / clients + 1) * clients + number;

@@ -1,4 +1,4 @@
-//! Quoted literals: plain, escaped, bit, Unicode, and quoted identifiers.
+//! Scans quoted tokens: plain, escaped, bit and Unicode string literals, and quoted identifiers.
 
 use std::borrow::Cow;
 

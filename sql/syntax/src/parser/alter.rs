@@ -1,5 +1,5 @@
-//! ALTER of relations, types, roles and databases, and the RENAME, OWNER and SET SCHEMA forms of
-//! all objects.
+//! Parses ALTER for relations, types, roles and databases, and the RENAME, OWNER and SET SCHEMA
+//! forms of ALTER for all objects.
 
 use super::{Parse, Parser};
 use crate::ast::*;
@@ -92,7 +92,7 @@ impl Parser<'_> {
         Ok(Statement::AlterRole(AlterRole { kind, role, options, drop_members }))
     }
 
-    /// The forms that every object has: RENAME TO, OWNER TO, SET SCHEMA.
+    /// Parses the forms of ALTER that every kind of object has: RENAME TO, OWNER TO and SET SCHEMA.
     fn generic_alteration(
         &mut self,
         object_type: ObjectType,

@@ -1,4 +1,5 @@
-//! The dispatch of CREATE, and CREATE of views, indexes, sequences, schemas, types and domains.
+//! Chooses the parser for a CREATE statement, and parses CREATE for views, indexes, sequences,
+//! schemas, types and domains.
 
 use super::{Parse, Parser};
 use crate::ast::*;

@@ -1,4 +1,5 @@
-//! CREATE of functions, triggers, rules, roles, databases, policies and the rest.
+//! Parses CREATE for functions, triggers, rules, roles, databases, policies, and all other objects
+//! that have no module of their own.
 
 use super::{Parse, Parser};
 use crate::ast::*;

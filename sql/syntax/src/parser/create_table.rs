@@ -1,4 +1,4 @@
-//! CREATE TABLE: columns, constraints, partitions; and CREATE TABLE AS.
+//! Parses CREATE TABLE, with its columns, constraints and partitions, and CREATE TABLE AS.
 
 use super::{Parse, Parser};
 use crate::ast::*;

@@ -1,4 +1,4 @@
-//! INSERT, UPDATE, DELETE, MERGE, TRUNCATE and COPY.
+//! Parses INSERT, UPDATE, DELETE, MERGE, TRUNCATE and COPY.
 
 use super::{Parse, Parser};
 use crate::ast::*;

@@ -1,4 +1,5 @@
-//! Object references, and the statements that only name objects: DROP, COMMENT, SECURITY LABEL.
+//! Parses references to objects, and the statements that only name objects: DROP, COMMENT and
+//! SECURITY LABEL.
 
 use super::create_other::AggregateArguments;
 use super::{Parse, Parser};

@@ -1,4 +1,4 @@
-//! Operands: constants, columns, parentheses, CASE, ARRAY, ROW.
+//! Parses the operands of expressions: constants, columns, parentheses, CASE, ARRAY and ROW.
 
 use super::infix::Grammar;
 use super::{Parse, Parser, starts_query};

@@ -1,4 +1,4 @@
-//! FROM: tables, functions, subqueries and joins.
+//! Parses the FROM clause: tables, functions, subqueries and joins.
 
 use super::{Parse, Parser, starts_query};
 use crate::ast::*;

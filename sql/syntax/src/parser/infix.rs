@@ -119,9 +119,9 @@ impl Parser<'_> {
                 self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // Count other kinds of nodes more heavily towards the chain limit. Cloning the syntax
-            // tree handles a chain of operators in a loop, but recurses for other nodes, so their
-            // chains must be shorter.
+            // Count an expression that is not an operator, AND or OR more heavily towards the limit
+            // on chain length, `MAX_CHAIN`. Cloning the syntax tree handles a chain of operators in
+            // a loop, but recurses for other expressions, so their chains must be shorter.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }
@@ -222,7 +222,8 @@ impl Parser<'_> {
         }
     }
 
-    /// `AND` and `OR` chains become one flat node.
+    /// Parses the rest of a chain of `AND` or of `OR`, whose first operand is `left`, into one flat
+    /// node.
     fn connective(&mut self, left: Expr, word: &str, precedence: u8) -> Parse<Expr> {
         let mut terms = vec![left];
         while self.accept(word) {

@@ -1,4 +1,4 @@
-//! The SQL standard's JSON and XML constructors.
+//! Parses the SQL standard's JSON and XML constructors.
 
 use super::{Parse, Parser};
 use crate::ast::*;

@@ -72,7 +72,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    // Methods that look at tokens without consuming them.
+    // The following methods look at tokens without consuming them.
 
     pub fn token_at(&self, ahead: usize) -> &Token<'a> {
         let last = self.tokens.len() - 1;
@@ -119,7 +119,7 @@ impl<'a> Parser<'a> {
         self.symbol_ahead(0, symbol)
     }
 
-    // Methods that consume tokens.
+    // The following methods consume tokens.
 
     pub fn advance(&mut self) -> Token<'a> {
         limits::check();
@@ -211,7 +211,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    // Methods for errors and recursion limits.
+    // The following methods build errors and enforce the recursion limits.
 
     pub fn error_at(
         &self,

@@ -1,4 +1,4 @@
-//! Names, labels, plain constants and generic option lists.
+//! Parses names, labels, plain constants and generic option lists.
 
 use super::{Parse, Parser};
 use crate::ast::*;

@@ -1,4 +1,4 @@
-//! GRANT, REVOKE, ALTER DEFAULT PRIVILEGES and DSQL's AWS IAM forms.
+//! Parses GRANT, REVOKE, ALTER DEFAULT PRIVILEGES and Aurora DSQL's AWS IAM forms.
 
 use super::{Parse, Parser};
 use crate::ast::*;

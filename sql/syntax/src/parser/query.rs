@@ -1,4 +1,4 @@
-//! Queries: WITH, set operations, SELECT and its clauses.
+//! Parses queries: WITH, set operations, SELECT and its clauses.
 
 use super::{Parse, Parser};
 use crate::ast::*;
@@ -435,8 +435,8 @@ impl Parser<'_> {
     }
 }
 
-/// Turns a parenthesized query into an operand. A query without clauses of its own is reduced to
-/// its body.
+/// Converts a parenthesized query into an operand of UNION, INTERSECT or EXCEPT. A query without
+/// WITH, ORDER BY, LIMIT, OFFSET or a locking clause is reduced to its body.
 fn nested(query: Query) -> QueryBody {
     let bare = query.with.is_none()
         && query.order_by.is_empty()

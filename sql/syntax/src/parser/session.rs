@@ -1,4 +1,5 @@
-//! Transactions, SET and SHOW, prepared statements, cursors, notifications.
+//! Parses transaction control, SET and SHOW, and the statements for prepared statements, cursors
+//! and notifications.
 
 use super::{Parse, Parser};
 use crate::ast::*;

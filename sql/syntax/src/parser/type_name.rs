@@ -1,4 +1,4 @@
-//! Type names.
+//! Parses type names.
 
 use super::{Parse, Parser};
 use crate::ast::*;

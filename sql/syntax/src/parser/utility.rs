@@ -1,4 +1,4 @@
-//! EXPLAIN, LOCK, maintenance, DO, CALL, REFRESH.
+//! Parses EXPLAIN, LOCK, the maintenance commands, DO, CALL and REFRESH.
 
 use super::data::option;
 use super::{Parse, Parser};

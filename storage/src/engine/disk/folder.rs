@@ -62,8 +62,8 @@ fn names(folder: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(folder)?.map(|entry| entry.map(name)).collect()
 }
 
-/// Whether the folder has no keyspace for rows, no journal record, and nothing that fjall does not
-/// create first.
+/// Whether the folder holds no data: it has no keyspace for rows, no record in fjall's journal, and
+/// only the files that fjall creates first when it initializes a folder.
 fn is_unused(folder: &Path) -> io::Result<bool> {
     let names = names(folder)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_engine_creation_starts_over() {
+    fn interrupted_creation_of_a_storage_engine_starts_over() {
         let steps = [LOCK, "keyspaces/", FIRST_JOURNAL, VERSION, "keyspaces/0/", "keyspaces/0/v0"];
         for count in 0..=steps.len() {
             let folder = tempfile::tempdir().expect("a folder");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_folder_with_data_is_not_cleared() {
+    fn damaged_storage_engine_folder_is_not_cleared_if_it_holds_data() {
         for moved in ["keyspaces/1", FIRST_JOURNAL, VERSION] {
             let (folder, aside) = (tempfile::tempdir(), tempfile::tempdir());
             let (folder, aside) = (folder.expect("a folder"), aside.expect("a folder"));

@@ -21,8 +21,8 @@ const COMPACTION_RUNS: usize = 12;
 const FILE_BYTES: u64 = 16 << 20;
 const LEVEL_1_FILES: u8 = 4;
 const LEVEL_RATIO: u8 = 10;
-/// The compaction attempts per request. An attempt does nothing if fjall's worker is compacting the
-/// same files.
+/// How many times compaction is attempted for one request. An attempt does nothing if fjall's
+/// worker thread is compacting the same files.
 const STEPS: usize = 4;
 
 #[derive(Default)]

@@ -15,8 +15,8 @@ const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
 /// byte of garbage for every [`BYTES_PER_GARBAGE_BYTE`] bytes of the LSM tree.
 const GARBAGE_BYTES_MIN: u64 = 4 << 20;
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
-/// A key that belongs to no space. Writing a removal of it makes an empty memtable non-empty, so
-/// that fjall can seal it.
+/// A key that lies outside all of storage's key spaces. Writing a deletion of this key makes an
+/// empty memtable non-empty, so that fjall can seal the memtable.
 const UNUSED_KEY: &[u8] = &[Space::Meta as u8 - 1];
 
 impl DiskEngine {
@@ -25,7 +25,8 @@ impl DiskEngine {
     /// the write lock.
     pub(super) fn request_compaction(&self) -> Result<(), fjall::Error> {
         self.needs_compaction.store(false, Ordering::Relaxed);
-        // A sealed memtable means that a request is already pending.
+        // If a sealed memtable exists, fjall already has a flush and compaction pending, so nothing
+        // more is needed.
         if self.tree.sealed_memtable_count() == 0 {
             self.tree.remove(UNUSED_KEY)?;
             self.seal_memtable()?;
@@ -33,8 +34,9 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Requests the compaction that ingestions deferred, once no ingestion has happened since the
-    /// last call.
+    /// Requests the compaction that was postponed while batches were being ingested as SSTables,
+    /// but only if no batch has been ingested since the previous call. Returns whether it should be
+    /// called again soon.
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();
         let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
@@ -64,8 +66,9 @@ impl DiskEngine {
             && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
             && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
         if is_due {
-            // Seal the memtable before compacting, because a compaction keeps every version that a
-            // snapshot opened before the latest sealing could read.
+            // Seal and flush the memtable again just before compacting. A compaction keeps every
+            // version that a snapshot from before the most recent sealing could read, so an earlier
+            // sealing would leave more garbage.
             flush()?;
             self.tree.major_compact()?;
         }

@@ -140,8 +140,8 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
-/// A stream reads ahead one pair for every this many pairs that it has returned, so a short scan
-/// reads nothing extra.
+/// A stream reads one key-value pair ahead for every this many pairs that it has already returned.
+/// A short scan therefore reads nothing extra.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
 const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
@@ -154,8 +154,8 @@ struct DiskPairs {
     /// How many of the pairs in `ahead` have already been returned to the caller.
     shown: usize,
     total: usize,
-    /// How the stream continues after the pairs in `ahead`, if that is known: `Ok` if it ends
-    /// there, or the error that the read-ahead met.
+    /// What follows the pairs that were read ahead into `ahead`: `Ok` for the end of the stream, or
+    /// the error that the read-ahead met. `None` if this is not known yet.
     end: Option<Result<(), EngineError>>,
     corruption: Arc<CorruptionLatch>,
 }

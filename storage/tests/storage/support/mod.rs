@@ -32,7 +32,7 @@ pub fn short_retention(nanos: u64) -> StorageOptions {
     StorageOptions {
         retention_nanos: nanos,
         outcome_retention_nanos: 4 * nanos,
-        // A tiny cache, so that spans are constantly loaded, invalidated and evicted.
+        // Use a tiny row cache, so that key ranges are constantly loaded, invalidated and evicted.
         row_cache: RowCacheOptions {
             bytes: 8 << 10,
             span_rows: 7,
@@ -191,7 +191,8 @@ impl CrashEngine {
         CrashEngine { memory: MemoryEngine::new(), log: Mutex::default() }
     }
 
-    /// The engine's contents after a crash at this point.
+    /// Returns an engine with the contents that this one could have after a crash now: all
+    /// persisted batches, and a random number of the later ones.
     pub fn crashed(&self, random: &mut StdRng) -> CrashEngine {
         let log = self.log.lock();
         let survivors = random.random_range(log.persisted..=log.batches.len());

@@ -19,7 +19,7 @@ use rand::{Rng, SeedableRng};
 
 use super::Result;
 
-/// Each stage, and the prefix of its threads' names.
+/// The stages of the commit path, each with the prefix of the names of the threads that run it.
 pub const STAGES: [(&str, &str); 4] = [
     ("SQL", "connections"),
     ("adjudicator and journal", "tokio"),
@@ -30,7 +30,8 @@ const FIRST_SHARED: usize = 2;
 const CLIENTS_PER_SHARD: usize = 32;
 const COMMITS: u32 = 100_000;
 
-/// The CPU time of a node's threads so far, by stage.
+/// The CPU time that a node's threads have used so far, for each stage of the commit path in
+/// `STAGES`.
 pub fn used_nanos(process: u32) -> Result<[f64; 4]> {
     let mut used = [0.0; 4];
     for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
@@ -48,7 +49,7 @@ pub fn used_nanos(process: u32) -> Result<[f64; 4]> {
     Ok(used)
 }
 
-/// Returns the simulated commits per second.
+/// Runs the queueing model for `shards` shards, and returns the simulated commits per second.
 pub fn simulate(shards: usize, cost_nanos: [f64; 4]) -> f64 {
     let mut random = StdRng::seed_from_u64(0);
     let mut free_at = vec![[0_u64; 4]; shards];

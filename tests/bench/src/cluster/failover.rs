@@ -195,7 +195,7 @@ async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> R
     }
 }
 
-/// The acknowledged rows, which must never be lost.
+/// The keys of the rows whose inserts were acknowledged. These rows must never be lost.
 struct Ledger {
     acknowledged: RefCell<Vec<i64>>,
 }

@@ -29,7 +29,8 @@ const READ_PAUSE: Duration = Duration::from_millis(10);
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The regions of the first two nodes. Each is the home region of a table with the same name.
 const HOMES: [&str; 2] = [REGIONS[0].region, REGIONS[1].region];
-/// The client's region, the table's home region, and the label for that pair.
+/// The cases to measure: the index of the client's region, the index of the table's home region,
+/// and the label for that combination.
 const CASES: [(usize, usize, &str); 4] =
     [(0, 0, "home"), (0, 1, "foreign"), (1, 1, "home"), (1, 0, "foreign")];
 
@@ -144,7 +145,8 @@ async fn reads_of_single_node(length: Duration, folder: &Path) -> Result<Vec<f64
     sample(&single.nodes[0], "t", Operation::Read, KEYS, length).await
 }
 
-/// Starts two regions, each of which leads the journal of its table, and a witness.
+/// Starts a cluster with nodes in two regions and a witness. Each of the two regions is the home
+/// region of one table, and so leads that table's journal.
 async fn with_homes(folder: &Path) -> Result<Cluster> {
     let founding = ["--home-regions", &HOMES.join(",")];
     let cluster = Cluster::start(&REGIONS, Connectivity::Delayed, &founding, folder)?;

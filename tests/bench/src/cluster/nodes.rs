@@ -1,4 +1,5 @@
-//! A cluster across zones and regions in which every node votes, and the discovery of its leaders.
+//! Starts a benchmark cluster that spans zones and regions and in which every node votes, and finds
+//! its shard leaders.
 
 use std::path::Path;
 use std::process::Command;

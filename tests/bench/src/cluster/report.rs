@@ -55,7 +55,8 @@ impl Figure {
     }
 }
 
-/// Figures in the order of measurement. Each is also printed to stderr when it is added.
+/// The results of a benchmark, in the order of measurement. Each result is also printed to stderr
+/// when it is added.
 pub struct Report {
     method: String,
     figures: Vec<Figure>,

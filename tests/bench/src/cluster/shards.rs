@@ -22,8 +22,8 @@ use super::table::{Operation, STRIPE_KEYS, Table};
 const SHARDS_MAX: i64 = 4;
 const SHARDS: [i64; 3] = [1, 2, SHARDS_MAX];
 const KEYS_PER_CLIENT: i64 = 32;
-/// The maximum number of clients per shard. In the case with one shard, the keys of all clients
-/// must fit into a single stripe.
+/// The maximum number of clients per shard. In the benchmark case with one shard, the keys of all
+/// clients must fit into one stripe, a block of adjacent keys that belongs to a single shard.
 const CLIENTS_MAX: i64 = STRIPE_KEYS / KEYS_PER_CLIENT / SHARDS_MAX;
 const TICKS_PER_SECOND: f64 = 100.0;
 const WARM_UP: Duration = Duration::from_millis(300);
@@ -52,7 +52,8 @@ struct Case {
     clients: i64,
     per_second: Vec<f64>,
     per_processor_second: Vec<f64>,
-    /// The CPU time per commit on the first node, by stage.
+    /// The CPU time per commit on the first node, for each stage of the commit path in
+    /// `cores::STAGES`.
     cost_nanos: [Vec<f64>; 4],
 }
 

@@ -15,7 +15,8 @@ use super::Result;
 use super::nodes::Cluster;
 use super::report::millis_since;
 
-/// The number of consecutive integer keys in a stripe.
+/// The number of consecutive integer keys in a stripe, a block of keys that all belong to the same
+/// shard.
 pub const STRIPE_KEYS: i64 = 4_096;
 /// The number of stripes (blocks of adjacent keys) that [`Table::stripes`] tries. Keys in later
 /// stripes are free for other load.

@@ -1,4 +1,5 @@
-//! The three systems side by side, and Quorate's ratio to the better of the other two.
+//! The benchmark report: the results of Quorate, PostgreSQL and Galera side by side, and the ratio
+//! of Quorate's result to the better of the other two.
 
 use serde_json::{Value, json};
 

@@ -10,7 +10,8 @@ use super::FAILOVER_LIMIT;
 use crate::replicas;
 use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 
-/// Three servers, one of which receives the writes. They stop when this is dropped.
+/// A database system under benchmark. It consists of three servers, one of which receives the
+/// writes. The servers stop when this value is dropped.
 pub trait System {
     fn name(&self) -> &'static str;
     /// The settings that determine commit cost and failover time.
@@ -27,7 +28,8 @@ pub trait System {
 
 /// A system with automatic failover.
 pub trait AutomaticFailover: System {
-    /// Restarts the killed server, if any. If the system has a leader, writes go to it afterwards.
+    /// Restarts the killed server, if any. If the system has a leader, later writes are sent to the
+    /// leader.
     fn restore_nodes(&mut self) -> Result<(), String>;
     /// Kills the server that receives the writes, and directs them to another.
     fn kill_write_target(&mut self);

@@ -11,7 +11,8 @@ use super::report::median;
 use super::workloads::{Kind, Protocol, Workload};
 use crate::servers::{Binaries, Target};
 
-/// The pause between the end of a run and reading the server's CPU time.
+/// The pause between the end of a pgbench run and the reading of the server's CPU time. It lets
+/// PostgreSQL's backends exit, because only then is their CPU time counted.
 const SETTLING: Duration = Duration::from_millis(200);
 
 /// The results of one run.

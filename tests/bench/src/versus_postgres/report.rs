@@ -1,4 +1,5 @@
-//! Medians over the rounds and their ratios, as a Markdown table or as JSON.
+//! Reports the median results over all benchmark rounds, and Quorate's ratios to PostgreSQL, as a
+//! Markdown table or as JSON.
 
 use std::fmt::Write;
 
@@ -12,8 +13,8 @@ use super::pgbench::Measurement;
 pub struct Comparison<'a> {
     pub workload: &'a Workload,
     runs: [Vec<Measurement>; 2],
-    /// The CPU time of the exchange server (the baseline that returns one fixed row) in each round.
-    /// Measured only for workloads that only select.
+    /// The CPU time of the baseline server, which returns one fixed row, in each round. It is
+    /// measured only for the workloads that consist of SELECTs by key.
     pub exchange_micros: Vec<f64>,
 }
 
@@ -61,7 +62,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// CPU microseconds per statement in the quietest rounds.
+/// The CPU time per statement, in microseconds, over the benchmark rounds in which other load
+/// disturbed the machine least.
 struct Quiet {
     rounds: usize,
     exchange: f64,
@@ -232,11 +234,11 @@ mod tests {
     }
 
     #[test]
-    fn benchmark_picks_quiet_rounds_by_lowest_baseline_server_cpu_time() {
+    fn benchmark_picks_least_disturbed_rounds_by_cpu_time_of_the_baseline_server() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
-        // Each pair is one round's CPU time for the databases and for the baseline exchange server.
-        // The first round has the lowest database time, but is not chosen, because its baseline was
-        // slow.
+        // Each pair describes one benchmark round: a CPU time that scales both databases' results,
+        // and the CPU time of the baseline server. The databases are fastest in the first round,
+        // but that round must not be chosen, because its baseline was slow.
         for (micros, exchange) in [(10.0, 20.0), (30.0, 11.0), (50.0, 19.0), (40.0, 10.0)] {
             comparison.add(0, run(20.0 * micros));
             comparison.add(1, run(10.0 * micros));

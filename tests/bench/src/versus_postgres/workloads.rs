@@ -5,7 +5,8 @@ pub struct Workload {
     pub what: &'static str,
     pub clients: u32,
     pub protocol: Protocol,
-    /// The number of counted operations per execution of the script.
+    /// How many operations one execution of the pgbench script counts as. The measured throughput
+    /// is multiplied by this number.
     pub per_script: u32,
     pub kind: Kind,
     /// The SQL to run before each measurement; `after` runs after it.

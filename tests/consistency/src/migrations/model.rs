@@ -1,4 +1,5 @@
-//! The expected contents of a table under migration, given the outcomes that its writers received.
+//! The expected contents of a table during schema migrations, derived from the outcomes of the
+//! clients' writes.
 
 use std::collections::BTreeMap;
 

@@ -82,9 +82,9 @@ fn address(index: usize) -> Ipv4Addr {
 async fn switch(from: usize, devices: Devices, links: Links) {
     let clients = links.nodes();
     let lines: Vec<_> = (0..clients).map(|to| delay_line(devices.clone(), to)).collect();
-    // For each connection, how often its link had been cut when the SYN was sent. A later cut
-    // raises the link's count and so resets the connection. The number of ports bounds the map's
-    // size.
+    // Each link counts how often it has been cut. This map holds, for each TCP connection, the
+    // count at the time of its SYN. If the link's count is higher later, the connection is reset.
+    // The number of ports bounds the map's size.
     let mut cuts_before = HashMap::new();
     let mut buffer = [0; PACKET_BYTES];
     loop {

@@ -1,5 +1,5 @@
-//! Scenarios with wrong wall clocks: within `--max-clock-offset`, which clients must not notice,
-//! and far beyond it.
+//! Failure scenarios with wrong wall clocks. In some, the error stays within `--max-clock-offset`,
+//! and clients must not notice it. In others, it is far beyond that bound.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,10 +16,11 @@ const JUMP: Duration = Duration::from_secs(3_600);
 const NEAR: Duration = Duration::from_secs(60);
 const SIGNS: [i64; 2] = [1, -1];
 const SMALL_JUMPS: u32 = 12;
-/// The number of steps in which a clock drifts to the bound. It drifts back in as many steps.
+/// The number of steps in which a clock drifts until its error equals `--max-clock-offset`. It
+/// drifts back in the same number of steps.
 const DRIFT_STEPS: u32 = 200;
 
-/// All clocks jump randomly within the bound.
+/// A scenario in which all clocks jump at random, but stay within `--max-clock-offset`.
 pub(super) fn small_jumps(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_commits(&scenario.all_nodes(), |scenario| {
         for _ in 0..SMALL_JUMPS {
@@ -30,8 +31,8 @@ pub(super) fn small_jumps(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// The victim's clock drifts to one end of the clock bound and back, while the other nodes' clocks
-/// drift to the opposite end and back.
+/// The victim node's clock drifts by `--max-clock-offset` in one direction and back. The other
+/// nodes' clocks drift as far in the opposite direction and back.
 pub(super) fn drift(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_commits(&scenario.all_nodes(), |scenario| {
         for step in (1..=DRIFT_STEPS).chain((0..DRIFT_STEPS).rev()) {
@@ -45,7 +46,8 @@ pub(super) fn drift(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// The victim's clock jumps an hour ahead, or back.
+/// The victim node's clock jumps by an hour, forwards or backwards. The node must exit, and must
+/// also exit when it is restarted with that clock.
 pub(super) fn jump(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let offset = SIGNS[scenario.form] * nanos(JUMP);
     scenario.expect_others_commit(|scenario| {

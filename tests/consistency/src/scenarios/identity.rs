@@ -19,12 +19,13 @@ const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
-/// The number of extra nodes that join the cluster. Two would be enough to reach the next odd
-/// number of voters.
+/// The number of extra nodes that join the cluster. Two would be enough to raise the number of
+/// voters to the next odd number. The scenario checks that the voters stay the same nevertheless.
 pub(crate) const SURPLUS: usize = 2;
 /// How long the voters must stay unchanged after the extra nodes have joined.
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
-/// The age of the outdated copy of a data directory.
+/// How long the cluster keeps committing after a node's data directory is copied, so that the copy
+/// becomes outdated.
 const COPY_AGE: Duration = Duration::from_secs(3);
 /// How long a node whose disk was wiped may take to rejoin under a new id that replaces its old
 /// one.
@@ -74,9 +75,9 @@ fn snapshot(server: &Server, copy: &Path) -> Result<(), String> {
     copied.ok_or_else(|| "a data directory cannot be copied".to_owned())
 }
 
-/// The first node of another cluster takes the dead victim's address, and then tries to join this
-/// cluster. Its certificate comes from the same authority and has id 1, so TLS rejects it unless
-/// the victim is also node 1.
+/// The first node of another cluster takes the address of the killed victim node, and then tries to
+/// join this cluster. The foreign node's certificate comes from the same authority and is for node
+/// id 1. TLS therefore rejects it, unless the victim is node 1 too.
 pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         scenario.victim().server.kill();
@@ -102,9 +103,9 @@ pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The victim restarts with its certificate and an empty directory, and must rejoin under a new id.
-/// It is then replaced by a new node, because other faults look up a node's certificate by its id,
-/// and the two no longer match.
+/// The victim node restarts with its certificate and an empty data directory, and must rejoin under
+/// a new id. The scenario then replaces it by a new node, because other faults look up a node's
+/// certificate by the node's id, and the victim's certificate still has its old id.
 pub(super) fn wiped_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         let member = scenario.cluster.advertised(scenario.survivor());
@@ -155,8 +156,8 @@ pub(super) fn expired(scenario: &mut Scenario<'_>) -> Result<(), String> {
     refused
 }
 
-/// Extra nodes join through the victim and then leave again. They are in zones that already have a
-/// voter.
+/// Extra nodes join the cluster through the victim node, and then leave again. They are in zones
+/// that already have a voter, so the set of voters must not change.
 pub(super) fn surplus(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_commits(&scenario.all_nodes(), |scenario| {
         let cluster = &*scenario.cluster;

@@ -31,7 +31,8 @@ pub(super) fn one_way(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// Partitions the victim from all nodes but one. That node still reaches all nodes.
+/// Partitions the victim node from all other nodes except one. That one node can still reach every
+/// node, and must keep committing.
 pub(super) fn bridge(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let (middle, pairs) = (scenario.others()[0], scenario.pairs());
     scenario.expect_commits(
@@ -68,8 +69,8 @@ pub(super) fn long_pause(scenario: &mut Scenario<'_>) -> Result<(), String> {
     if still_leads { Err("a suspended node is still a leader".to_owned()) } else { Ok(()) }
 }
 
-/// Fills the victim's disk with an unrelated file, so that either less than the node's disk reserve
-/// or nothing at all is free.
+/// Fills the victim node's disk with an unrelated file. Depending on the variant, the free space is
+/// then zero, or less than the space that the node keeps in reserve.
 pub(super) fn full_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let left = SPACE_LEFT[scenario.form];
     let filler =
@@ -82,8 +83,8 @@ pub(super) fn full_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     outcome
 }
 
-/// Kills all nodes but one. Restarting just the victim must then be enough for the surviving node
-/// to commit again.
+/// Kills all nodes but one. The surviving node must reject writes, and must commit again as soon as
+/// one of the killed nodes (the victim) has restarted.
 pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let others = scenario.others();
     let (last, lost) = others.split_at(1);
@@ -98,7 +99,7 @@ pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// A fault that is started by `begin` and then lasts for [`LENGTH`].
+/// Returns a fault procedure that calls `begin` to start the fault, and then sleeps for [`LENGTH`].
 fn lasting(
     begin: impl FnOnce(&mut Scenario<'_>),
 ) -> impl FnOnce(&mut Scenario<'_>) -> Result<(), String> {

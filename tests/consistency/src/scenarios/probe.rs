@@ -10,17 +10,19 @@ use tests::wait::poll;
 
 use crate::session::{RequestError, SqlTarget, execute_once};
 
-/// The survivors of a fault must commit within this time: five times the slowest allowed failover.
+/// The nodes that survive a fault must commit within this time, which is five times the slowest
+/// allowed failover.
 const COMMIT_LIMIT: Duration = Duration::from_secs(15);
-/// After this time an attempt is retried on a new connection.
+/// The timeout for one execution of a probe statement. After it, the statement is retried on a new
+/// connection.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
 /// A node that cannot commit must return an error within this time.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
 /// After a fault, a node must commit again within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const GAP: Duration = Duration::from_millis(100);
-/// The number of random keys per probe. The chance that they all miss a given one of four shards is
-/// one in ten thousand.
+/// The number of random keys that one probe transaction inserts, so that it writes to every shard.
+/// With four shards, the chance of missing a given one is one in ten thousand.
 const KEYS: usize = 32;
 const SCHEMA: &str = "create table if not exists probes (key bigint primary key)";
 

@@ -151,7 +151,8 @@ fn compare(what: &str, postgres: &Answer, quorate: &Answer) -> Result<(), String
     Err(format!("{what} of postgres  {missing}\n    {what} of quorate   {extra}"))
 }
 
-/// The error, or the command tags and rows, sorted.
+/// Formats an answer as lines for comparison: its error if it has one, and otherwise its command
+/// tags and rows, sorted.
 fn lines(answer: &Answer) -> Vec<String> {
     if let Some(error) = &answer.error {
         return vec![error.to_string()];

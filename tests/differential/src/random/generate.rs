@@ -408,7 +408,7 @@ impl Generator {
         }
     }
 
-    /// A query of one row and one column.
+    /// Generates a query that returns one row and one column.
     fn scalar_query(&mut self, outer: &Scope, kind: Kind) -> String {
         let (from, own) = self.relation();
         let both: Scope = own.iter().chain(outer).cloned().collect();
@@ -422,7 +422,7 @@ impl Generator {
         format!("select {} from {from}{filter}", self.aggregate(&own, kind))
     }
 
-    /// One item of FROM: mostly a relation, sometimes a derived table.
+    /// Generates one item of a FROM clause: usually a table or view, sometimes a subquery.
     fn source(&mut self, outer: &Scope, lateral: bool) -> (String, Scope) {
         if !lateral && self.chance(75) {
             return self.relation();
@@ -505,7 +505,7 @@ impl Generator {
         (from, scope)
     }
 
-    /// A whole query, of one of many shapes.
+    /// Generates a complete query, with a randomly chosen structure.
     pub fn query(&mut self) -> String {
         let (from, scope) = self.from_clause();
         let filter = if self.chance(75) {
@@ -628,7 +628,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generator_is_deterministic_for_a_seed() {
+    fn random_sql_generator_is_deterministic_for_a_seed() {
         let make = |seed| {
             let mut generator = Generator::new(seed);
             let mut all = generator.schema();

@@ -34,8 +34,9 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
-    /// The alternatives of the rule `list` are names of other rules. For each of those rules, picks
-    /// one alternative at random and discards the others.
+    /// Makes some choices of the grammar once and for all. The rule named `list` has the names of
+    /// other rules as its alternatives. Each of those rules is reduced to one randomly picked
+    /// alternative.
     pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
         let rules = self.alternatives(list)?.to_vec();
         for rule in rules {
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generator_grammar_rule_with_equals_sign_repeats_its_previous_expansion() {
+    fn sql_generator_placeholder_ending_in_equals_sign_expands_to_the_same_text_each_time() {
         let grammar = Grammar::parse("x:\n  a // {y}\n", &[("y", "b")]);
         let all = |template| -> BTreeSet<String> {
             let expand = |seed| grammar.expand(template, &mut StdRng::seed_from_u64(seed));

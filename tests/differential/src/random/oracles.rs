@@ -24,7 +24,8 @@ pub struct Violation {
     pub what: String,
 }
 
-/// Runs a random oracle, and adds the number of its statements to `count`.
+/// Checks one generated query with a randomly chosen test oracle, a check that detects a wrong
+/// result without a second database. Adds the number of executed statements to `count`.
 pub fn check(
     generator: &mut Generator,
     connection: &mut Connection,
@@ -136,7 +137,8 @@ fn pivoted(
     if let Some(violation) = failed(evaluate, &value) {
         return Ok(Some(violation));
     }
-    // Negate the predicate or test it for NULL, so that it is true for the pivot row.
+    // Build a condition that is true for the chosen row: the predicate itself, its negation, or a
+    // test for NULL, depending on the predicate's value for that row.
     let holds = match value.rows.first().and_then(|row| row.first()) {
         Some(Some(text)) if text == b"t" => predicate,
         Some(Some(_)) => format!("not ({predicate})"),

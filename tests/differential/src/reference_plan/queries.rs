@@ -27,9 +27,10 @@ pub struct Query {
 }
 
 impl Query {
-    /// The SQL to run under the reference plan. The generator uses the cast [`FALLIBLE`] only where
-    /// a filter removes the rows for which the cast fails. The reference plan may evaluate the cast
-    /// before that filter, so this query reads the precomputed column `number` instead.
+    /// The SQL to run under the reference plan, which executes a query as written, without
+    /// optimizations. [`FALLIBLE`] is a cast that fails for some rows, and the generator uses it
+    /// only where a filter removes those rows. The reference plan may evaluate the cast before that
+    /// filter, so this SQL reads the cast's precomputed result from the column `number` instead.
     pub fn reference_sql(&self) -> String {
         self.sql.replace(FALLIBLE, "number")
     }
@@ -122,7 +123,7 @@ impl<'a> Generator<'a> {
         source.ids.choose(&mut self.random).expect("a source has an id").clone()
     }
 
-    /// A column to sort or group by.
+    /// Picks a column to sort or group by, usually the same one as last time.
     fn key(&mut self, source: &Source) -> Column {
         let last = source.columns.iter().find(|one| Some(&one.sql) == self.sort_key.as_ref());
         let key = match last {
@@ -138,7 +139,7 @@ impl<'a> Generator<'a> {
         format!("{}{direction}{}", key.sql, self.pick(&["", " nulls first", " nulls last"]))
     }
 
-    /// The FROM and WHERE clauses of the statement.
+    /// Generates the FROM and WHERE clauses of the statement.
     fn body(&mut self) -> Source {
         let items = self.pick(&[1, 2, 2, 2, 3]);
         let depth = if items == 3 { DEPTH - 1 } else { DEPTH };
@@ -191,7 +192,8 @@ impl<'a> Generator<'a> {
         format!("select {} from {from}", ids.join(", "))
     }
 
-    /// A query with a cast that fails only for rows that the query filters out.
+    /// Generates a query with a cast that would fail for some rows, but only for rows that the
+    /// query filters out.
     fn dropped_rows(&mut self) -> String {
         let (outer, inner) = (self.table(), self.table());
         let (x, y) = (format!("x{}", self.aliases - 1), format!("x{}", self.aliases));
@@ -276,7 +278,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A window function whose result is the same for tied rows.
+    /// Generates a window function call whose result does not depend on the order of tied rows.
     fn window(&mut self, source: &Source) -> String {
         let sum = format!("sum({})", self.id(source));
         let function = self.pick(&["rank()", "dense_rank()", "count(*)", sum.as_str()]);

@@ -109,8 +109,8 @@ fn shows(plan: &str, signs: &[&str]) -> bool {
     })
 }
 
-/// Generates the grammar rules that define two columns, whose types come from one randomly chosen
-/// group of comparable types.
+/// Generates the rules of the query grammar that define the types and values of the columns `a` and
+/// `b`. Both types come from one randomly chosen group of comparable types.
 fn type_rules(random: &mut StdRng) -> String {
     let group = match random.random_bool(0.75) {
         true => pick(random, &types::MIXED),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_text_matches_only_with_all_required_and_no_forbidden_words() {
+    fn explain_output_check_needs_all_required_words_and_no_forbidden_word() {
         assert!(shows("Limit Scan", &["Limit", "!Sort"]));
         assert!(!shows("Limit Sort", &["Limit", "!Sort"]));
         assert!(!shows("Scan", &["Limit", "!Sort"]));

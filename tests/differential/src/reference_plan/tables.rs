@@ -1,8 +1,9 @@
-//! The tables of one round, with their partitions, rows and indexes.
+//! Generates the tables for one round of the test, with their partitions, rows and indexes.
 //!
-//! Every table has `id`, the columns `a` and `b` from one group of types, and `c` from another.
-//! `ok` depends only on `id`. Where it is true, `word` is the text of `number`; elsewhere `word` is
-//! not numeric.
+//! Every table has the column `id`, the columns `a` and `b` with types from one group of comparable
+//! types, and the column `c` with a type from another group. The boolean column `ok` depends only
+//! on `id`. In rows where `ok` is true, the column `word` holds the text of the column `number`. In
+//! other rows, `word` is not numeric.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -25,7 +26,7 @@ pub struct Step {
 
 pub struct Table {
     pub name: String,
-    /// The group and type of each of [`COLUMNS`].
+    /// For each of [`COLUMNS`], its type and the group of types that it can be compared with.
     pub types: [(&'static Group, &'static Type); 3],
 }
 
@@ -51,7 +52,8 @@ impl Schema {
         let other = &types::OTHERS[in_turn(types::OTHERS.len())];
         let mixed = types::MIXED[in_turn(types::MIXED.len())];
         let (main, second) = if random.random_bool(0.2) { (other, mixed) } else { (mixed, other) };
-        // A round uses few types, so that each pair of them occurs in many combinations.
+        // Use only a few types in each round, so that each pair of those types meets in many
+        // different queries.
         let main_types = [(); 3].map(|()| pick_type(random, main));
         let mut schema = Schema::default();
         schema.require(types::DEFINITIONS.to_owned());

@@ -14,8 +14,8 @@ pub struct Type {
 
 pub struct Group {
     pub types: &'static [Type],
-    /// The group's operators other than the comparisons. Their right operand is one of `patterns`,
-    /// or a value of the type if there are no patterns.
+    /// The operators, other than comparisons, that apply to this group of types. The right operand
+    /// is one of `patterns`, or a value of the type if `patterns` is empty.
     pub operators: &'static [&'static str],
     pub patterns: &'static [&'static str],
     /// Whether every value of the group can be cast to every type of the group.
@@ -97,12 +97,13 @@ static DATES: Group = Group {
     ])
 };
 
-/// The group for a `citext` column after GROUP BY or DISTINCT. Which spelling of equal values is
-/// returned is unspecified, so the column may be compared only as `citext`.
+/// The group of comparable types for a `citext` column after GROUP BY or DISTINCT. It contains only
+/// `citext`. It is unspecified which of several values that differ only in case is returned, so the
+/// column must not be compared as a case-sensitive type.
 pub static CASELESS: Group = group(&[CITEXT]);
 
-/// The groups whose types convert to each other. A group that is listed more often is drawn more
-/// often.
+/// The groups that mix several types which convert to each other. A group that is listed more often
+/// is chosen more often.
 pub static MIXED: [&Group; 7] = [&STRINGS, &DATES, &NUMBERS, &STRINGS, &DATES, &STRINGS, &NUMBERS];
 
 const CONTAINMENT: &[&str] = &["@>", "<@", "&&"];

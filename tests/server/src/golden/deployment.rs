@@ -18,7 +18,8 @@ use crate::server::{Options, Server, free_address, http_get, program};
 use crate::wait::poll;
 use crate::{command, upgrades};
 
-/// The backup archive's path, which each node resolves against its working directory.
+/// The path of the backup archive. `/proc/self/cwd` makes each node resolve it against its own
+/// working directory.
 pub const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub const ARCHIVE_KEY: &str = "/proc/self/cwd/archive.key";
 
@@ -112,8 +113,8 @@ impl Deployment {
     /// Like [`Deployment::open`], but does not wait until the nodes are ready.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
         let nodes = self.manifest["nodes"].as_object().expect("there are nodes");
-        // Give every node in the golden archive a new address, even a node that is not in `names`
-        // and so is not started. Nothing listens at the address of such a node.
+        // Give every node of the archived cluster a new address, including the nodes that are not
+        // in `names`. Those nodes are not started, so nothing listens at their addresses.
         let addresses: Vec<_> = nodes.keys().map(|name| (name, free_address())).collect();
         let reach = addresses.iter().map(|(name, new)| {
             format!("{}={new}", nodes[*name]["address"].as_str().expect("an address"))

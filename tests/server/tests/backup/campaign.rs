@@ -118,9 +118,10 @@ async fn record(
     recorded
 }
 
-/// Runs the backup test on `nodes`: clients write while nodes and the store are killed, and then
-/// past instants are restored and checked. The first `sql_nodes` of `nodes` serve SQL. `homes` are
-/// the storage options of two tables.
+/// Runs the backup test on `nodes`. Clients write while nodes and the object store are killed. Then
+/// the backup is restored to random past times, and each result is checked. The first `sql_nodes`
+/// of `nodes` serve SQL. `homes` holds the options to append to the test's two CREATE TABLE
+/// statements.
 async fn campaign(
     mut store: Store,
     mut nodes: Vec<Server>,
@@ -242,12 +243,12 @@ async fn on_mixed_roles(store: Store) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restores_match_history_on_three_nodes_and_a_directory() {
+async fn restores_from_a_directory_match_past_states_of_a_three_node_cluster() {
     on_three_nodes(Store::directory()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restores_match_history_on_mixed_roles_and_a_directory() {
+async fn restores_from_a_directory_match_past_states_of_a_cluster_of_mixed_node_roles() {
     on_mixed_roles(Store::directory()).await;
 }
 
@@ -255,12 +256,12 @@ mod needs_setup {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn restores_match_history_on_three_nodes_and_s3() {
+    async fn restores_from_s3_match_past_states_of_a_three_node_cluster() {
         on_three_nodes(Store::s3()).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn restores_match_history_on_mixed_roles_and_s3() {
+    async fn restores_from_s3_match_past_states_of_a_cluster_of_mixed_node_roles() {
         on_mixed_roles(Store::s3()).await;
     }
 }

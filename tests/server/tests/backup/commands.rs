@@ -109,7 +109,8 @@ async fn encrypted_archive_needs_its_key_and_keeps_passwords() {
     );
     assert_eq!(sql(&reset, "table t").await, [ROW]);
     assert!(connect_as(&reset, config(&reset).password(source.password())).await.is_err());
-    // The key that a node was started with applies when backup is turned on later.
+    // A node that was started with `--archive-key-file` must use that key when backup is turned on
+    // later.
     let second = Store::directory();
     succeeded(second.run(&reset, &["cluster", "set"]));
     refused(second.run(&target, &["restore"]), 2, "is encrypted");

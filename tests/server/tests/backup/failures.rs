@@ -13,7 +13,7 @@ use crate::store::{SECRET, Store, options, quorate};
 use crate::{LIMIT, archived, refused, sql, start_refused, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_restore_reports_its_cause_blocks_start_and_resumes() {
+async fn failed_restore_reports_its_cause_prevents_node_start_and_can_be_resumed() {
     let store = Store::directory();
     let mut target = Server::prepare(options());
     refused(store.run(&target, &["restore"]), 2, "there is no archive");

@@ -1,4 +1,5 @@
-//! A restore to any instant of a large commit has all of it or none.
+//! Tests that a restore to any instant during the commit of a large transaction contains either the
+//! whole transaction or none of it.
 
 use tests::Server;
 use tests::command::assert_intact;
@@ -33,9 +34,10 @@ async fn restore_to_the_middle_of_a_large_commit_is_atomic() {
     let (_, (last_old, first_new)) =
         tokio::join!(rows(&writer, "update t set round = 1"), watching);
     archived(&source).await;
-    // Restore to two instants of the large update. At `last_old`, the update is not visible yet:
-    // only its staged blocks or its commit decision exist. At `first_new`, it is visible, but its
-    // staged blocks are not yet resolved into ordinary rows.
+    // Restore to two times during the large update. `last_old` is the time of the last read that
+    // did not see the update: only its staged rows, and perhaps its commit decision, exist then.
+    // `first_new` is the time of the first read that saw it, before its staged rows are converted
+    // into ordinary rows.
     for (time, expected) in
         [(last_old, &["1000|0", "1000|1000"][..]), (Some(first_new), &["1000|1000"])]
     {

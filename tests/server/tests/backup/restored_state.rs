@@ -1,4 +1,4 @@
-//! The state that a restored cluster inherits from its source, and the state that it drops.
+//! Tests which state a restored cluster inherits from its source, and which state it drops.
 
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
@@ -63,8 +63,8 @@ async fn restore_drops_locks_nodes_and_settings_and_keeps_counters_and_outcomes(
         format!("select sys.transaction_status(({millis} || '70008000000000000000')::uuid)");
     assert_eq!(rows(&client, &earlier).await, ["forgotten"]);
     assert_eq!(failure(&client, "select * from t as of system time '-4m'").await, "72000");
-    // The source had no passwords, so a secure start of the restored cluster generates one for
-    // `admin`.
+    // The source cluster had no passwords. Starting the restored cluster with TLS and
+    // authentication must therefore generate a password for `admin`.
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
 }
 

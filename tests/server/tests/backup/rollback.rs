@@ -1,4 +1,4 @@
-//! A data directory that is rolled back to a snapshot of its disk.
+//! Tests backup when a node's data directory is rolled back to an earlier snapshot of its disk.
 
 use tests::Server;
 use tests::rollback::{raise_ceilings, roll_back, snapshot};
@@ -23,9 +23,10 @@ async fn backup_after_a_disk_rollback_without_lost_commits_is_complete_or_refuse
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // The rollback does not always make the node's history diverge from the archive. After a slow
-    // start, the node may have appended so many ceiling entries that its new history also contains
-    // the archive's position. In that case the backup continues, and must be complete.
+    // Rolling the disk back does not always make the node's journal diverge from the archive. After
+    // a slow start, the node may have appended so many ceiling entries that its journal again
+    // contains the position that was archived last. In that case the backup continues, and must be
+    // complete.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());

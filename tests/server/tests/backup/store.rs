@@ -23,7 +23,8 @@ const ENVIRONMENT: [(&str, &str); 4] = [
     ("NO_PROXY", "127.0.0.1"),
 ];
 
-/// A command against a node's data directory, with the store's credentials.
+/// Runs a `quorate` subcommand on a node's data directory, with the credentials for the backup
+/// store.
 pub fn quorate(server: &Server, arguments: &[&str]) -> Finished {
     run_with(&server.data_directory(), arguments, &ENVIRONMENT)
 }
@@ -145,7 +146,7 @@ impl Store {
         }
     }
 
-    /// The objects of a directory archive in one folder, largest first.
+    /// The files in `folder` of a backup archive that is stored in a directory, largest first.
     pub fn files(&self, folder: &str) -> Vec<PathBuf> {
         let entries = Path::new(&self.url).join(folder).read_dir().expect("the folder exists");
         let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
@@ -166,7 +167,8 @@ impl Store {
         quorate(target, &[arguments, &["--archive", &self.url]].concat())
     }
 
-    /// Runs `restore` or `clone` with its arguments, and starts the result.
+    /// Runs `quorate restore` or `quorate clone` from this store, as given by `arguments`, and
+    /// starts a node on the resulting data directory.
     pub fn fork(&self, arguments: &[&str], options: Options) -> Server {
         let mut server = Server::prepare(options);
         succeeded(self.run(&server, arguments));

@@ -7,8 +7,9 @@ use tests::connect::{connect, failure, rows, sqlstate};
 use tests::{Options, forming};
 use tokio_postgres::Client;
 
-/// The time allowed for the release of a killed node's locks: its lease, failure detection, and a
-/// margin for a busy machine. It is shorter than the leases of the surviving nodes.
+/// The time allowed until a killed node's locks are released. It covers that node's lock lease,
+/// failure detection, and a margin for a busy machine. It is shorter than the leases of the
+/// surviving nodes.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]

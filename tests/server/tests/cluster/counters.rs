@@ -18,8 +18,8 @@ use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, Error};
 
-/// The number of writers on each node. It is more than one fsync can commit, so that several deltas
-/// are in flight when a node is killed.
+/// The number of writers on each node. There are more writers than a single fsync serves, so
+/// several deltas are in flight when a node is killed.
 const WRITERS_PER_NODE: usize = 8;
 /// How many more commits [`Load::progress`] waits for.
 const PROGRESS_COMMITS: i64 = 200;
@@ -28,7 +28,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The outcomes that the writers observed.
 #[derive(Default)]
 struct Tally {
-    /// Acknowledged increments of the first row.
+    /// The acknowledged increments of the counter row with id 1.
     added: i64,
     unknown: i64,
     /// Ids of the acknowledged ledger rows.
@@ -58,7 +58,8 @@ async fn add(client: &Client) -> Result<(), Error> {
     client.batch_execute(update).await
 }
 
-/// Updates the second row twice and inserts its ledger row, in one transaction.
+/// In one transaction, updates the counter row with id 2 twice and inserts a ledger row that
+/// records the amount added.
 async fn add_with_ledger_row(client: &Client, id: i64) -> Result<(), Error> {
     let amount = id % 7 + 1;
     client.batch_execute("begin").await?;

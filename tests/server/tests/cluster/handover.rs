@@ -1,4 +1,5 @@
-//! Drains and restarts move leaders without failing a transaction.
+//! Tests that draining and restarting nodes moves the shard leaders without failing any
+//! transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use tokio_postgres::{Client, Config, NoTls};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const CLIENTS: u64 = 3;
-/// The ids are far enough apart to be in different shards.
+/// Creates the test table. Its ids are far enough apart to be in different shards.
 const SETUP: &str = "create table t (id int primary key, n int, log text default '');
     insert into t select i * 5000, 0 from generate_series(0, 7) i";
 
@@ -93,7 +94,8 @@ async fn follower_acquires_locks_after_drain_and_undrain() {
     assert_eq!(rows(&client, "select distinct n from t").await, ["2"]);
 }
 
-/// Opens a connection for each transaction, and has no retry loop.
+/// Runs transactions until `stop` is set, each on a new connection. It does not retry, so any error
+/// fails the test.
 async fn transact(config: Config, stop: Arc<AtomicBool>, committed: Arc<AtomicU64>) {
     while !stop.load(Ordering::Relaxed) {
         let (client, connection) = config.connect(NoTls).await.expect("the endpoint finds a node");
@@ -155,7 +157,7 @@ async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_skips_a_frozen_voter_and_keeps_locks() {
+async fn node_drain_keeps_row_locks_while_another_voter_is_frozen() {
     let nodes = cluster();
     let (holder, observer) = (connect(&nodes[2]).await, connect(&nodes[2]).await);
     run(&holder, SETUP).await;

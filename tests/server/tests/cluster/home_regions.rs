@@ -1,4 +1,5 @@
-//! Tables whose commits are decided in their home region.
+//! Tests of tables that have a home region, whose commits are decided by a shard leader in that
+//! region.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

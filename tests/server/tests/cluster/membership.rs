@@ -229,7 +229,8 @@ async fn two_regions_with_a_witness_survive_the_loss_of_either() {
         size.as_u64().expect("a size")
     };
     assert!(bytes(&witness) * 4 < bytes(&west), "{} bytes, no rows", bytes(&witness));
-    // A node can join through a witness, although the witness cannot supply a snapshot.
+    // A node can join through a witness, although a witness stores no rows and so cannot supply the
+    // new node's storage snapshot.
     let new = forming::join(&witness, vec![with_locality("region=west")]).remove(0);
     assert_eq!(rows(&connect(&new).await, "select count(*) from t").await, ["5002"]);
 }
@@ -333,7 +334,8 @@ async fn gateway_serves_through_a_storage_shard_split_and_replica_loss() {
     write(&client, "alter table t alter n type bigint").await;
     bank::create(&gateway).await.expect("the bank tables are created");
     let load = Load::start(&[&gateway], &Arc::new(AtomicU64::new(1))).await;
-    // The first storage shard is split under load, and the nearest replica of the second is killed.
+    // Split the first storage shard in two under load, and kill the replica of the second shard
+    // that is nearest to the gateway.
     let [near, far] = [0, 2].map(|index| node_id(&storage[index]).to_string());
     let too_early = run_command(&gateway, &["node", "decommission", &near, &far, "--force"]);
     assert!(error(&too_early).contains("no reachable replica"), "{}", error(&too_early));

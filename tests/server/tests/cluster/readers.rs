@@ -1,4 +1,4 @@
-//! The read-only listener (`--reader-addr`) and node tags.
+//! Tests of the read-only listener (`--reader-addr`) and of node tags.
 
 use tests::connect::{connect, failure, rows};
 use tests::server::wait_for_increase;
@@ -13,7 +13,7 @@ async fn open(config: &Config) -> Client {
 }
 
 #[tokio::test]
-async fn reader_address_rejects_writes_and_read_write_drivers_skip_it() {
+async fn read_only_listener_rejects_writes_and_drivers_that_need_writes_skip_it() {
     let options = Options::default().with(&["--reader-addr", "127.0.0.1:0", "--qp-max-age", "1s"]);
     let server = Server::start(options);
     let writer = connect(&server).await;

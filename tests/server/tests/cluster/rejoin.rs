@@ -109,7 +109,7 @@ async fn member_keeps_serving_when_its_join_address_has_another_cluster() {
 }
 
 #[test]
-fn sole_voter_keeps_its_corrupt_log_and_exits_with_8() {
+fn sole_voter_keeps_its_corrupt_wal_and_exits_with_code_8() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[0].kill();
@@ -151,7 +151,7 @@ fn wipe(server: &mut Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certs_dir_nodes_rejoin_under_successor_ids_after_corruption_and_wipes() {
+async fn nodes_with_own_certificates_rejoin_under_new_ids_after_corruption_and_wipes() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");
     let mut servers = three_with_certificates(ca_directory.path()).await;
     let second = &mut servers[1];
@@ -181,7 +181,7 @@ async fn certs_dir_nodes_rejoin_under_successor_ids_after_corruption_and_wipes()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certs_dir_rejoin_is_refused_at_another_address_and_after_revocation_or_decommission() {
+async fn rejoin_by_certificate_is_refused_at_another_address_or_if_revoked_or_decommissioned() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");
     let ca = ca_directory.path();
     let mut servers = three_with_certificates(ca).await;

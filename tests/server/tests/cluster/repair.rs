@@ -49,7 +49,7 @@ async fn write(server: &Server, statement: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn repair_lets_five_nodes_survive_three_successive_losses() {
+async fn automatic_voter_replacement_lets_five_nodes_survive_three_successive_losses() {
     let mut servers = forming::nodes(5, &Options { adjudicators: Some(2), ..options() });
     write(&servers[4], "create table if not exists t (id int primary key)").await;
     for lost in 0..3 {
@@ -74,7 +74,7 @@ async fn repair_lets_five_nodes_survive_three_successive_losses() {
 }
 
 #[test]
-fn repair_removes_a_dead_reader_only_if_it_is_ephemeral() {
+fn dead_reader_node_is_removed_automatically_only_if_started_as_ephemeral() {
     let first = Server::start(Options { adjudicators: Some(1), ..options() });
     let reader = options().with(&["--role=reader", "--join", &first.node_address().to_string()]);
     let mut permanent = Server::start(reader.clone());

@@ -126,7 +126,7 @@ fn managed_nodes(cluster: &Cluster, folder: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rollout_upgrades_three_rings_under_load_and_rolls_back_a_broken_binary() {
+async fn rollout_upgrades_three_cluster_groups_under_load_and_rolls_back_a_broken_binary() {
     let folder = TempDir::new().expect("a directory");
     let count =
         std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));

@@ -1,11 +1,13 @@
-//! The differences from PostgreSQL that a round accepts. `docs/using/locking.md` lists them.
+//! The ways in which Quorate may differ from PostgreSQL in an interleaving test without failing the
+//! test. `docs/using/locking.md` lists them.
 
 use super::history::History;
 use super::round::Waiter;
 use super::schedule::{Schedule, Step};
 use super::sessions::Status;
 
-/// Marks a statement whose errors and lock waits may occur in any order.
+/// A generated statement that contains this SQL comment may meet its errors and lock waits in any
+/// order, so the two servers need not stop at the same one.
 const ANY_ORDER: &str = "/* any order */";
 
 /// A step on which the servers disagree.
@@ -80,8 +82,9 @@ impl Difference<'_> {
             && (self.postgres.is_waiting() || self.quorate.is_waiting())
     }
 
-    /// Whether PostgreSQL waits because it checks a foreign key again. It locks the parent row a
-    /// second time if a transaction updates a child row that it has already written.
+    /// Whether the difference arises because PostgreSQL checks a foreign key a second time and
+    /// waits. PostgreSQL locks the parent row again if a transaction updates a child row that the
+    /// transaction has already written.
     fn is_repeated_parent_check(&self) -> bool {
         let is_stopped_in_postgres = self.postgres.is_waiting() || self.avoids_waits();
         let writes_twice = |session: usize| {
@@ -104,8 +107,8 @@ impl Difference<'_> {
         self.has("key share") && self.avoids_waits() && self.postgres.is_waiting()
     }
 
-    /// Whether only PostgreSQL divided by zero after a lock wait. Quorate restarts a statement
-    /// after a wait, so it evaluates no expression on the outdated rows.
+    /// Whether only PostgreSQL reported a division by zero after a lock wait. Quorate restarts a
+    /// statement after a wait, so it evaluates no expression on the outdated rows.
     fn is_effect_of_restart(&self) -> bool {
         self.own_wait().is_some()
             && self.postgres.sqlstate() == Some("22012")

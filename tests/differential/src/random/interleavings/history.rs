@@ -3,8 +3,9 @@
 use super::schedule::Step;
 use crate::wire::Answer;
 
-/// The prefix of an SQL comment in a generated statement. The comment states how much the statement
-/// adds to the counters for each row that it changes.
+/// The prefix of an SQL comment in a generated statement. That comment gives the amount that the
+/// statement adds to a counter column in each row that it changes, so that the test can compute the
+/// expected total.
 const ADDS: &str = "/* adds ";
 
 #[derive(Clone, Default)]
@@ -17,7 +18,8 @@ pub struct Transaction {
     /// declared a cursor.
     pub commits_before_cursor: usize,
     added: i64,
-    /// The name of each savepoint, and the value of `added` when the savepoint was set.
+    /// The name of each savepoint, and how much the transaction had added to the test's counters
+    /// (`added`) when the savepoint was set.
     savepoints: Vec<(String, i64)>,
 }
 
@@ -26,7 +28,8 @@ pub struct History {
     pub open: Vec<Transaction>,
     /// The statements of each transaction whose commit was acknowledged, in commit order.
     pub commits: Vec<String>,
-    /// The sum that the acknowledged commits added to the counters.
+    /// The total amount that acknowledged commits have added to the counter columns of the test's
+    /// tables.
     pub total: i64,
 }
 
@@ -87,8 +90,9 @@ mod tests {
     use super::*;
     use crate::wire::Diagnostic;
 
-    /// Records the steps of one session, and returns the committed total. Each step has its SQL,
-    /// its command tag (`None` if it fails) and the transaction status after it.
+    /// Test helper that records the steps of one session, and returns the amount that its commits
+    /// added to the counters. Each step has its SQL, its command tag (`None` if it fails) and the
+    /// transaction status after it.
     fn total(steps: &[(&str, Option<&str>, u8)]) -> i64 {
         let mut history = History::new(1);
         for &(sql, tag, state) in steps {
@@ -104,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn expected_counter_total_includes_only_acknowledged_commits() {
+    fn interleaving_checker_sums_only_increments_of_acknowledged_commits() {
         let add = ("update /* adds -2 */", Some("UPDATE 3"), b'T');
         assert_eq!(total(&[add, ("commit", Some("COMMIT"), b'I')]), -6);
         assert_eq!(total(&[add, ("commit", Some("ROLLBACK"), b'I')]), 0);
@@ -112,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn expected_counter_total_excludes_updates_rolled_back_to_a_savepoint() {
+    fn interleaving_checker_ignores_increments_rolled_back_to_a_savepoint() {
         let add = ("update /* adds 1 */", Some("UPDATE 1"), b'T');
         let savepoint = ("savepoint a", Some("SAVEPOINT"), b'T');
         let release = ("release a", Some("RELEASE"), b'T');

@@ -20,9 +20,10 @@ const RECOVERY: &str = "rollback to step";
 pub struct Report {
     pub steps: u64,
     pub waits: u64,
-    /// How many episodes have begun.
+    /// How many episodes (short sequences of interleaved statements) have begun.
     pub episodes: usize,
-    /// How many episodes have ended early at an accepted difference.
+    /// How many episodes (short sequences of interleaved statements) ended early, because the two
+    /// servers differed in a known and accepted way.
     pub diverged: usize,
     /// The steps of the last episode in the order in which they ran, with their results.
     pub log: Vec<String>,
@@ -37,12 +38,13 @@ pub struct Waiter {
     pub commits_before: usize,
 }
 
-/// Why an episode ends before its last step.
+/// Why an episode (a short sequence of interleaved statements) ends before its last step.
 enum Stop {
     /// The servers differed in a known and accepted way, and are now in different states.
     Diverged,
     Finding(&'static str),
-    /// A connection or the observer has failed.
+    /// A connection has failed: either a client's, or the one through which the test observes the
+    /// server.
     Failure(String),
 }
 
@@ -66,8 +68,9 @@ struct Round<'a> {
     report: Report,
 }
 
-/// Runs the episodes of one round. If `postgres` is given, Quorate's results are compared with
-/// PostgreSQL's. Otherwise the schedule's invariants are checked after each transaction.
+/// Runs `episodes`, which are short sequences of interleaved statements. If `postgres` is given,
+/// Quorate's results are compared with PostgreSQL's. Otherwise the schedule's invariants are
+/// checked after each transaction.
 pub fn run(
     schedule: &Schedule,
     episodes: &[Episode],
@@ -144,8 +147,8 @@ impl Round<'_> {
         if let Some(position) = self.queue.iter().position(|step| Some(step.session) != waiting) {
             return self.queue.remove(position);
         }
-        // Commit the transactions that are still open, because shrinking may have removed their
-        // COMMIT.
+        // Commit the transactions that are still open. Their COMMIT steps may have been removed
+        // while a failing schedule was being shortened.
         let is_open = |session: &usize| self.history.open[*session].is_block;
         let mut others = (0..self.history.open.len()).filter(|session| Some(*session) != waiting);
         others.find(is_open).map(|session| Step { session, sql: "commit".to_owned() })
@@ -178,8 +181,8 @@ impl Round<'_> {
         Ok(self.finish(&step, &answer))
     }
 
-    /// Completes the waiting statement if the lock that it waits for was released. Returns the
-    /// statement's session if its transaction has ended.
+    /// Collects the result of the statement that was waiting for a lock, if that statement has now
+    /// finished. Returns the index of its session if its transaction has ended too.
     fn resume(&mut self) -> Result<Option<usize>, Stop> {
         let Some(Waiter { step, commits_before }) = self.waiter.clone() else { return Ok(None) };
         if replaces_rows(&self.history.commits[commits_before..].concat()) {
@@ -221,8 +224,10 @@ impl Round<'_> {
         self.fail_on_both(step.session, &postgres, quorate)
     }
 
-    /// After an accepted difference, makes the statement fail on both servers so that the episode
-    /// can continue. If it has already succeeded on one, the episode ends.
+    /// Called after the servers have differed in a known and accepted way. Makes the statement fail
+    /// on both servers, so that they stay in the same state and the remaining steps can run. If the
+    /// statement has already succeeded on one server, the remaining steps of this episode are
+    /// skipped.
     fn fail_on_both(
         &mut self,
         session: usize,

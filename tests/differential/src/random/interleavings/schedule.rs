@@ -10,16 +10,17 @@ use crate::random::grammar::Grammar;
 /// The role that all sessions use, except for the administrator's session.
 pub const ROLE: &str = "diff_interleavings_user";
 const FOLDER: &str = "tests/differential/interleavings";
-/// The topics of the generated schedules. Consecutive seeds cycle through them.
+/// The topics for which schedules of interleaved statements are generated. Consecutive seeds cycle
+/// through them.
 const TOPICS: [&str; 6] =
     ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
-/// The maximum number of interferences (statement sequences that other sessions run during an
-/// episode's main transaction). More would mostly make that transaction fail early.
+/// The maximum number of statement sequences that other sessions run during the main transaction of
+/// a generated schedule. With more, the main transaction would usually fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// An SQL comment that assigns a step to a third session. The step belongs to an interference, a
-/// statement sequence that runs during the main transaction. It runs neither in the main
-/// transaction's session nor in the session of the interference's other steps.
+/// A generated statement that contains this SQL comment runs in a third session: neither the
+/// session of the main transaction, nor the session that runs the rest of the statement's own
+/// script.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,21 +49,22 @@ pub struct Client {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub setup: String,
-    /// The client sessions. One more session, the administrator's, has the index after the last
-    /// client.
+    /// The client sessions, by index. There is also an administrator's session, whose index is
+    /// `clients.len()`.
     pub clients: Vec<Client>,
     pub episodes: Vec<Episode>,
-    /// The query for the rows of all tables.
+    /// The SQL query that returns the rows of all tables.
     pub contents: String,
     /// A query that returns a row for each broken invariant.
     pub violations: String,
-    /// The query for the sum of the counters, if there are any.
+    /// The SQL query that sums the counter columns of the test's tables. `None` if the tables have
+    /// no counters.
     pub total: Option<String>,
 }
 
 impl Schedule {
-    /// Generates a random schedule on one topic, which `seed` selects from `only`, or from all
-    /// topics if `only` is empty.
+    /// Generates a random schedule of interleaved statements on one topic, such as foreign keys.
+    /// `seed` selects the topic from `only`, or from all topics if `only` is empty.
     pub fn generate(mode: Mode, only: &[String], seed: u64) -> Result<Schedule, String> {
         let topics: Vec<&str> = if only.is_empty() {
             TOPICS.to_vec()

@@ -179,10 +179,10 @@ impl Sessions {
         session.statements.send(sql.to_owned()).map_err(|_| "a session has ended".to_owned())
     }
 
-    /// Returns when the session's statement has ended or waits for a lock.
+    /// Returns when the session's statement has finished or is waiting for a lock.
     ///
-    /// Both servers release locks before they answer the statement that releases them, so no wait
-    /// is reported late.
+    /// Both servers release locks before they answer the statement that releases them. So this
+    /// never reports a wait for a lock that an earlier step has already released.
     pub fn settle(&mut self, session: usize) -> Result<Status, String> {
         let sql = format!("select unnest(pg_blocking_pids({}))", self.sessions[session].process_id);
         let mut poll = FIRST_POLL;

@@ -1,5 +1,5 @@
-//! Conditions and subqueries in expressions. None of them can fail, because a condition may be
-//! evaluated early.
+//! Generates conditions and subqueries for expressions. None of them can raise an error, because
+//! the planner may evaluate a condition early, on rows that another condition would remove.
 
 use rand::seq::IndexedRandom;
 
@@ -12,7 +12,7 @@ impl Generator<'_> {
         self.pick(&["=", "=", "=", "<>", "<", "<=", ">", ">="])
     }
 
-    /// One of the columns that `column` can be compared with.
+    /// Picks a random column from `among` that `column` can be compared with.
     pub(super) fn partner(&mut self, column: &Column, among: &[Column]) -> Option<Column> {
         let fits = |other: &&Column| std::ptr::eq(other.group, column.group);
         let fitting: Vec<&Column> = among.iter().filter(fits).collect();
@@ -75,7 +75,7 @@ impl Generator<'_> {
         }
     }
 
-    /// A comparison of the column with constants or parameters.
+    /// Generates a comparison of the column with constants or parameters.
     pub(super) fn comparison(&mut self, column: &Column) -> String {
         let (operand, group) = (self.operand(column), column.group);
         let not = self.pick(&["", "", "", "not "]);
@@ -117,7 +117,7 @@ impl Generator<'_> {
         }
     }
 
-    /// A value that the column can be compared with.
+    /// Generates a value that `column` can be compared with.
     fn value(&mut self, column: &Column) -> String {
         match self.number(0..10) {
             // Do not use an untyped literal for the composite type `pair`, because it would be read
@@ -142,7 +142,7 @@ impl Generator<'_> {
         format!("${}", parameters.len())
     }
 
-    /// The FROM and WHERE clauses of a subquery.
+    /// Generates the FROM and WHERE clauses of a subquery.
     fn subquery(&mut self, depth: u32, outer: &[Column]) -> Source {
         let items = self.pick(&[1, 1, 1, 2]);
         let mut source = self.joined(items, depth, outer);

@@ -9,7 +9,8 @@ use super::super::tables::COLUMNS;
 use super::super::types::CASELESS;
 use super::{Column, Generator, Source};
 
-/// The column as seen above a GROUP BY, DISTINCT or set operation, which merges equal values.
+/// Returns `column` as seen in the output of a GROUP BY, DISTINCT or set operation. Such an
+/// operation merges values that compare equal, even if they print differently.
 pub(super) fn merged(column: Column) -> Column {
     let group = if column.ty.name == "citext" { &CASELESS } else { column.group };
     Column { group, is_merged: true, ..column }
@@ -50,7 +51,7 @@ impl Generator<'_> {
             } else {
                 self.item(depth, outer)
             };
-            // FULL JOIN needs an equality.
+            // A FULL JOIN requires an equality as its join condition.
             let operator =
                 if kind == "full join" || self.chance(80) { "=" } else { self.operator() };
             let key = self.column(&right);
@@ -71,7 +72,7 @@ impl Generator<'_> {
         left
     }
 
-    /// A subquery with the columns `id`, `a` and `b`.
+    /// Generates a subquery for a FROM clause, with the columns `id`, `a` and `b`.
     fn derived(&mut self, depth: u32, outer: &[Column]) -> Source {
         let items = self.pick(&[1, 1, 2]);
         let source = self.joined(items, depth, outer);

@@ -1,4 +1,5 @@
-//! Both ends of a cut link keep writing, and see each other's writes.
+//! Tests that when the link between two nodes is cut, both nodes keep writing and see each other's
+//! writes.
 
 use std::time::Instant;
 

@@ -15,7 +15,8 @@ use super::{LIMIT, retry, until};
 
 const HANG_MS: u64 = 3_600_000;
 
-/// Delays the fsyncs of the nodes that are started with its options.
+/// Delays the fsync calls of every node that is started with the options from
+/// `DelayedSyncs::options`.
 struct DelayedSyncs(TempDir);
 
 impl DelayedSyncs {

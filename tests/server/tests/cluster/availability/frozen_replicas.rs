@@ -1,4 +1,5 @@
-//! A gateway node's reads succeed while its preferred replica is frozen by SIGSTOP.
+//! Tests that reads through a gateway node succeed while the storage replica that it prefers is
+//! frozen by SIGSTOP.
 
 use rustix::process::Signal;
 use tests::connect::{connect, rows};
@@ -23,8 +24,9 @@ async fn gateway_hedges_reads_when_the_nearest_replica_is_frozen() {
     for (sql, expected) in
         [("select id from t where id = 7", "7"), ("select sum(id) from t", "5050")]
     {
-        // The attempt is repeated if a heartbeat detects the frozen replica first, because the read
-        // then needs no hedging.
+        // Freeze the replica and check that the gateway hedges the read, that is, also sends it to
+        // another replica. Repeat the attempt if a heartbeat detects the frozen replica first,
+        // because the read then needs no hedging.
         let attempt = || async {
             let served = count(replica, "quorate_replica_reads_total");
             assert_eq!(rows(&client, sql).await, [expected]);

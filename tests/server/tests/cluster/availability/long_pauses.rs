@@ -23,11 +23,12 @@ use tokio_postgres::Client;
 use super::{LIMIT, retry};
 
 /// How long a node is paused. This is longer than every lease, and longer than the delay after
-/// which the leftovers of an abandoned change are deleted.
+/// which the data left behind by an abandoned schema change is deleted.
 const PAUSE: Duration = Duration::from_secs(9);
 const MODES: [&str; 2] = ["optimistic", "locking"];
 
-/// In statements, `@` stands for the name of the table.
+/// The SQL that creates and fills a test table. In this file's statements, `@` stands for the name
+/// of the table.
 const SETUP: &str = "drop table if exists @; create table @ (id int primary key, v int);
     insert into @ select g, g from generate_series(1, 30) g";
 const STATE: &str = "select concat_ws(' ', count(*), sum(v), pg_typeof(min(v)),
@@ -80,7 +81,7 @@ enum Outcome {
     Unknown,
 }
 
-/// One change of one table, on its own connection.
+/// One schema change under test, with its table and its own connection.
 struct Change {
     table: String,
     statements: &'static [&'static str],
@@ -168,9 +169,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     let restarted = (paused + random.random_range(1..nodes.len())) % nodes.len();
     let mut changes = prepare(&nodes[paused], round).await;
 
-    // Each schema change executes its first `begun` statements before the node is paused.
-    // `interrupted` holds, for each change, the number of statements that it will have sent by the
-    // end of the pause.
+    // Before the node is paused, execute the first `begun` statements of each schema change. Record
+    // in `interrupted` how many statements each change will have sent by the end of the pause.
     let mut interrupted = Vec::new();
     for change in &mut changes {
         let count = change.statements.len();
@@ -180,9 +180,9 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // Commit on the node that is about to restart, so that it applies the rows that the running
-    // schema changes have written before their COMMIT. After a clean stop, the node finds these
-    // rows at startup and treats them as orphaned.
+    // Commit a write through the node that is about to restart. This makes the node apply the rows
+    // that the unfinished schema changes have committed ahead or staged. After a clean stop, the
+    // node finds these rows at startup and treats them as orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {

@@ -1,4 +1,4 @@
-//! Clusters with a cut link, an absent or paused node, or no quorum.
+//! Tests of clusters with a cut link, an absent or paused node, or no quorum.
 
 mod cut_links;
 mod disk_faults;

@@ -79,11 +79,11 @@ async fn lose_quorum(isolation: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quorum_loss_is_reported_and_cancellable_with_thread_isolation() {
+async fn node_without_quorum_reports_it_and_cancels_statements_with_query_processor_threads() {
     lose_quorum("thread").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quorum_loss_is_reported_and_cancellable_with_process_isolation() {
+async fn node_without_quorum_reports_it_and_cancels_statements_with_query_processor_processes() {
     lose_quorum("process").await;
 }

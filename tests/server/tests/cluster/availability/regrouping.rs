@@ -1,4 +1,5 @@
-//! After elections, one node leads all journals again.
+//! Tests that after elections have spread the journal leaders over several nodes, one node comes to
+//! lead all journals again.
 
 use rustix::process::Signal;
 use tests::{Options, forming};

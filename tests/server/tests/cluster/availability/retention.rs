@@ -1,5 +1,5 @@
-//! Neither a witness nor an absent node pins the log, and a node that was left behind recovers by
-//! itself.
+//! Tests that neither a witness nor an absent node prevents log trimming, and that a node that
+//! needs trimmed entries recovers by itself.
 
 use rustix::process::Signal;
 use tests::connect::{connect, rows};

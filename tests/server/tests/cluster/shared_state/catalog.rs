@@ -1,4 +1,4 @@
-//! Objects that one node defines work on the others.
+//! Tests that database objects created through one node can be used through the other nodes.
 
 use tests::connect::{connect, failure, rows};
 

@@ -1,4 +1,4 @@
-//! Password hashes, the generated node certificate, and revoked client certificates.
+//! Tests of password hashes, of the generated node certificate, and of revoked client certificates.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ fn cert(server: &Server, arguments: &[&str]) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unusable_password_hashes_are_refused_and_scram_iterations_applies() {
+async fn md5_password_hash_is_refused_and_scram_iterations_setting_is_applied() {
     let server = Server::start(Options::secure());
     let admin = connect(&server).await;
     run(&admin, "set scram_iterations = 77; create role ann login password 'md5 is no hash'").await;

@@ -1,4 +1,4 @@
-//! A login sees every acknowledged change of roles and databases.
+//! Tests that a login sees every acknowledged change of roles and databases.
 
 use rustix::process::Signal;
 use tests::connect::connect;
@@ -25,7 +25,8 @@ async fn logins_see_role_changes_from_other_nodes_and_work_without_quorum() {
 
     servers[..2].iter().for_each(|server| server.signal(Signal::STOP));
     // Poll until the login fails with 57P03. Without a quorum, the node can still check logins for
-    // a while, until its clock passes the timestamps that were closed in advance.
+    // a while, because the adjudicators had closed timestamps ahead of time. The node's clock must
+    // first pass those timestamps.
     let unverifiable = || async {
         log_in(&servers[2], "unknown", "postgres").await.err().filter(|code| code == "57P03")
     };

@@ -1,4 +1,5 @@
-//! A table's expressions run as its owner when a superuser or a job maintains it.
+//! When a superuser or a background job maintains a table, the expressions in the table's
+//! definition must run as the table's owner.
 
 use tests::connect::{connect, failure};
 use tests::{Options, Server};
@@ -8,7 +9,7 @@ use super::{run, value};
 const OWNER: &str = "create role tenant; grant create on schema public to tenant; set role tenant";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn maintenance_evaluates_expressions_as_the_owner() {
+async fn table_maintenance_evaluates_expressions_as_the_table_owner() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, OWNER).await;
@@ -45,7 +46,7 @@ async fn maintenance_evaluates_expressions_as_the_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn maintenance_functions_cannot_change_the_calling_session() {
+async fn user_functions_run_by_maintenance_commands_cannot_change_the_calling_session() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, OWNER).await;
