@@ -15,10 +15,10 @@ pub const TABLE_PRIVILEGES: &str = "arwdDxt";
 pub const SEQUENCE_PRIVILEGES: &str = "rwU";
 pub const SCHEMA_PRIVILEGES: &str = "UC";
 pub const DATABASE_PRIVILEGES: &str = "CTc";
-/// `pg_read_all_data` and `pg_write_all_data`.
+/// The OIDs of the predefined roles `pg_read_all_data` and `pg_write_all_data`.
 const READ_ALL_DATA: Oid = 6_181;
 const WRITE_ALL_DATA: Oid = 6_182;
-/// `pg_read_all_stats` and `pg_monitor`.
+/// The OIDs of the predefined roles `pg_read_all_stats` and `pg_monitor`.
 const STATISTICS_READERS: [Oid; 2] = [3_375, 3_373];
 
 /// Relations of `pg_catalog` that only superusers may read: they show password verifiers, data
@@ -75,9 +75,9 @@ pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)
 }
 
-/// Whether `member` may administer `role`. That holds if it was directly granted `role` WITH ADMIN
-/// OPTION. It also holds if `member` has CREATEROLE, unless `role` is a superuser or requires the
-/// ADMIN option.
+/// Whether `member` may administer `role`. This is so if `member` was directly granted `role` WITH
+/// ADMIN OPTION. The attribute CREATEROLE is also enough, unless `role` is a superuser or is marked
+/// as requiring the ADMIN option.
 pub fn holds_admin_option(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     was_granted_admin(catalog, member, role) || administers_by_createrole(catalog, member, role)
 }
@@ -122,7 +122,8 @@ pub fn granted(
 }
 
 fn default_grant(grantee: Oid, owner: Oid, privileges: &str) -> Grant {
-    // An owner always has the grant option, which PostgreSQL does not record in the ACL.
+    // Leave `grantable` empty. An owner always has the grant option, but PostgreSQL does not record
+    // this in the ACL.
     Grant { grantee, grantor: owner, privileges: privileges.to_owned(), grantable: String::new() }
 }
 
@@ -252,7 +253,8 @@ pub fn has_schema_privilege(
     grant_option: bool,
 ) -> bool {
     if schema.oid == TEMPORARY_SCHEMA && !grant_option {
-        // CREATE on the temporary schema follows from TEMPORARY on the database.
+        // A role has CREATE on the temporary schema if it has the TEMPORARY privilege on the
+        // database. Every role has USAGE on it.
         let may_create =
             |database: &Arc<Database>| has_database_privilege(catalog, role, database, 'T', false);
         return privilege == 'U' || catalog.own_database().is_some_and(may_create);
@@ -337,8 +339,8 @@ pub fn check_schema(
     Err(denied(format!("permission denied for schema {}", schema.name)))
 }
 
-/// Fails with 42501 unless the role has USAGE on the schema. A missing schema passes, and the name
-/// lookup reports it.
+/// Fails with SQLSTATE 42501 unless the role has USAGE on the schema. Succeeds if the schema does
+/// not exist, because the name lookup reports that error.
 pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> SqlResult<()> {
     // Skip the check for `pg_catalog`: every role searches that schema, and the parser itself adds
     // it as the qualifier of built-in functions.

@@ -1,4 +1,5 @@
-//! Privileges of owners, members, PUBLIC and single columns.
+//! Tests of the privileges that come from ownership, role membership, grants to PUBLIC and grants
+//! on single columns.
 
 use protocol::Timestamp;
 

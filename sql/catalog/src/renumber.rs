@@ -23,7 +23,8 @@ pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
     postcard::from_bytes(&writer.out).expect("written as postcard writes it")
 }
 
-/// Every OID in the descriptor: its own, those of its parts, and those that it refers to.
+/// Returns every OID that occurs in the descriptor: its own, the OIDs of its parts (such as
+/// indexes), and the OIDs of the objects that it refers to.
 pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
     let new = &HashMap::new();
     let mut writer = Writer { out: Vec::new(), new, in_non_oid_field: false, seen: Vec::new() };
@@ -31,7 +32,8 @@ pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
     writer.seen.into_iter().collect()
 }
 
-/// A serializer that writes the same bytes as `postcard`, apart from the mapped OIDs.
+/// A serializer that writes the same bytes as `postcard`, except that it replaces OIDs according to
+/// the map `new`.
 struct Writer<'a> {
     out: Vec<u8>,
     new: &'a HashMap<Oid, Oid>,

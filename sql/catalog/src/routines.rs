@@ -21,7 +21,8 @@ pub fn by_oid(catalog: &Catalog, function: Oid) -> Option<FunctionRef> {
         .or_else(|| catalog.routine(function).map(|routine| definition(catalog, routine)))
 }
 
-/// An aggregate's body and its support functions.
+/// Builds the executable form of a user-defined aggregate: its function body and its resolved
+/// support functions.
 fn aggregate(
     catalog: &Catalog,
     parts: &AggregateParts,

@@ -26,9 +26,9 @@ pub struct RowSecurity {
     pub oid: Oid,
     pub table: Oid,
     pub enabled: bool,
-    /// The table's owner is subject to the policies too.
+    /// Whether the policies also apply to the table's owner (FORCE ROW LEVEL SECURITY).
     pub forced: bool,
-    /// Sorted by name.
+    /// The table's policies, sorted by name.
     pub policies: Vec<Policy>,
 }
 
@@ -47,8 +47,8 @@ pub struct Policy {
     /// Whether USING or WITH CHECK contains a subquery. Only such policies can recurse into other
     /// policies.
     pub has_subqueries: bool,
-    /// The columns that the conditions read, as relation and attribute number. Number 0 is the
-    /// relation itself.
+    /// The columns that the policy's conditions read, as pairs of relation OID and attribute
+    /// number. Attribute number 0 stands for the relation itself.
     pub columns: Vec<(Oid, i16)>,
     pub routines: Vec<Oid>,
     pub comment: Option<String>,
@@ -65,7 +65,7 @@ pub enum PolicyCommand {
 }
 
 impl PolicyCommand {
-    /// As in `pg_policy.polcmd`.
+    /// The letter that stands for this command in `pg_policy.polcmd`.
     fn letter(self) -> char {
         match self {
             PolicyCommand::All => '*',

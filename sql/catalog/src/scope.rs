@@ -15,13 +15,14 @@ use crate::system::SystemContext;
 pub struct Scope<'a> {
     pub catalog: &'a Catalog,
     pub context: &'a dyn SystemContext,
-    /// The relation that is read.
+    /// The system relation that the query reads.
     pub relation: &'a Relation,
     pub equals: &'a [(usize, Datum)],
 }
 
 impl<'a> Scope<'a> {
-    /// The value that the query compares this column with, if it has such a condition.
+    /// Returns `value` if the query has a condition `column = value` on the relation that is being
+    /// read.
     pub fn equal(&self, column: &str) -> Option<&'a Datum> {
         self.equals.iter().find_map(|(position, datum)| {
             (self.relation.columns.get(*position)?.name == column).then_some(datum)
@@ -74,7 +75,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// `pg_get_userbyid`.
+/// Implements `pg_get_userbyid`: returns the name of a role.
 pub fn role_name(catalog: &Catalog, role: Oid) -> String {
     catalog.role(role).map_or_else(|| format!("unknown (OID={role})"), |role| role.name.clone())
 }
@@ -123,7 +124,7 @@ pub fn oid_vector(values: impl IntoIterator<Item = Oid>) -> Datum {
     vector(oid::OID, values.into_iter().map(Datum::Oid).collect())
 }
 
-/// `name=value` pairs, NULL if there are none.
+/// Formats options as a text array of `name=value` strings. Returns NULL if there are none.
 pub fn options(options: &[(String, String)]) -> Datum {
     if options.is_empty() {
         return Datum::Null;
@@ -137,7 +138,7 @@ fn acl_name(name: &str) -> String {
     if safe { name.to_owned() } else { syntax::quote_always(name) }
 }
 
-/// One grant as aclitem's text: `reader=r*/owner`.
+/// Formats one grant as the text of an `aclitem`, such as `reader=r*/owner`.
 pub fn acl_item(catalog: &Catalog, grant: &Grant) -> String {
     let mut item = match grant.grantee {
         0 => String::new(),
@@ -178,7 +179,8 @@ pub fn format_type(catalog: &Catalog, type_oid: Oid, modifier: i32) -> String {
         .unwrap_or_else(|| "???".to_owned())
 }
 
-/// `typcollation` of a built-in type or of the type under a domain.
+/// Returns `pg_type.typcollation` for a type. A domain without its own collation has that of its
+/// base type.
 pub fn type_collation(catalog: &Catalog, type_oid: Oid) -> Oid {
     if let Some(name) = catalog.user_type(type_oid).and_then(|domain| domain.collation_of("")) {
         return collation_oid(name);

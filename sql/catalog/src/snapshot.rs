@@ -1,4 +1,5 @@
-//! The catalog as of one timestamp: immutable, shared, cheap to derive from another.
+//! A snapshot of the catalog as of one timestamp. It is immutable and shared, and a changed copy is
+//! cheap to make.
 
 mod bootstrap;
 mod encoding;
@@ -44,7 +45,7 @@ pub const TEMPORARY_SCHEMA: Oid = 13_002;
 const TEMPORARY_SCHEMA_NAME: &str = "pg_temp_1";
 /// The initial superuser, `admin`.
 pub const BOOTSTRAP_ROLE: Oid = 10;
-/// The database `postgres`.
+/// The OID of the initial database, `postgres`.
 pub const BOOTSTRAP_DATABASE: Oid = 5;
 
 /// A change to one descriptor.
@@ -55,8 +56,9 @@ pub enum DescriptorChange {
     Remove(Oid),
 }
 
-/// All descriptors as of one timestamp, with the system's own relations. The maps that grow with
-/// the number of tables, types and routines are persistent, so a clone shares them.
+/// A snapshot of the catalog: all descriptors as of one timestamp, together with the built-in
+/// system relations. The maps that grow with the number of tables, types and routines are
+/// persistent data structures, so a clone shares their memory.
 #[derive(Clone, Default)]
 pub struct Catalog {
     /// The commit timestamp of the newest descriptor. The running transaction's own changes do not
@@ -75,7 +77,7 @@ pub struct Catalog {
     routine_names: HashTrieMapSync<String, Vec<Oid>>,
     operators: BTreeMap<Oid, Arc<Operator>>,
     casts: BTreeMap<Oid, Arc<Cast>>,
-    /// Source and target type → cast.
+    /// Maps (source type, target type) to the OID of the user-defined cast between them.
     cast_types: HashMap<(Oid, Oid), Oid>,
     statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
     collations: BTreeMap<Oid, Arc<Collation>>,
@@ -93,9 +95,10 @@ pub struct Catalog {
     constraint_names: HashTrieMapSync<(Oid, String), usize>,
     role_names: HashMap<String, Oid>,
     type_names: HashTrieMapSync<(Oid, String), Oid>,
-    /// Array type → element type, for user-defined types and row types.
+    /// Maps the OID of an array type to the OID of its element type, for arrays of user-defined
+    /// types and of row types.
     array_elements: HashTrieMapSync<Oid, Oid>,
-    /// Row type → relation.
+    /// Maps the OID of a row type to the OID of its relation.
     row_types: HashTrieMapSync<Oid, Oid>,
     table_ids: HashTrieMapSync<TableId, Oid>,
     /// Parent and child of each `INHERITS` link.

@@ -21,7 +21,7 @@ pub struct ExtendedStatistics {
     pub schema: Oid,
     pub owner: Oid,
     pub table: Oid,
-    /// The attribute numbers, in ascending order.
+    /// The attribute numbers of the columns that the statistics cover, in ascending order.
     pub columns: Vec<AttributeNumber>,
     /// The kinds of statistics to gather, as the letters of `pg_statistic_ext.stxkind`: a subset of
     /// `d`, `f`, `m` and `e`, in this order.
@@ -30,8 +30,9 @@ pub struct ExtendedStatistics {
     /// target of the columns is used, or else the default target.
     pub target: i32,
     pub comment: Option<String>,
-    /// The stored expressions. ANALYZE gathers statistics for each expression separately, not in
-    /// combination with the columns or other expressions.
+    /// The expressions listed in CREATE STATISTICS, in their stored form. ANALYZE gathers
+    /// statistics for each expression separately, not in combination with the columns or other
+    /// expressions.
     pub expressions: Vec<String>,
 }
 
@@ -40,12 +41,12 @@ pub struct ExtendedStatistics {
 pub struct GroupStatistics {
     /// The OID of the extended statistics object that these results belong to.
     pub object: Oid,
-    /// The attribute numbers, in ascending order.
+    /// The attribute numbers of the columns that these statistics cover, in ascending order.
     pub columns: Vec<AttributeNumber>,
     /// The number of distinct value combinations for each subset of the columns.
     pub distinct: Vec<(Vec<AttributeNumber>, f64)>,
-    /// Functional dependencies: the determining columns, the dependent column, and the fraction of
-    /// rows for which it holds.
+    /// The functional dependencies. Each holds the determining columns, the dependent column, and
+    /// the fraction of rows for which the dependency holds.
     pub dependencies: Vec<(Vec<AttributeNumber>, AttributeNumber, f64)>,
     /// The combinations of values that occur in the statistics object's columns, the most common
     /// first.
@@ -63,8 +64,8 @@ pub struct CommonCombination {
 }
 
 impl GroupStatistics {
-    /// If this group describes an expression, its index in the statistics object's `expressions`.
-    /// Expressions are stored as the column numbers −1, −2 and so on.
+    /// If these statistics describe an expression, returns its index in the statistics object's
+    /// `expressions`. In `columns`, expressions are stored as the numbers −1, −2 and so on.
     pub fn expression(&self) -> Option<usize> {
         usize::try_from(-1 - *self.columns.first()?).ok()
     }
@@ -129,7 +130,8 @@ pub fn pg_statistic_ext_data(scope: &Scope<'_>) -> Vec<Row> {
     rows.collect()
 }
 
-/// The results of ANALYZE, for tables whose owner's privileges the current role has.
+/// The rows of `pg_stats_ext`: the extended statistics that ANALYZE gathered. A table is included
+/// only if the current role has the privileges of its owner.
 pub fn pg_stats_ext(scope: &Scope<'_>) -> Vec<Row> {
     let role = scope.context.current_role();
     let mut rows = Vec::new();
@@ -188,7 +190,7 @@ pub fn pg_stats_ext(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// An array of two dimensions.
+/// Builds a two-dimensional SQL array from `rows`.
 fn table(element: Oid, rows: Vec<Vec<Datum>>) -> Datum {
     let dimension = |length: usize| ArrayDimension { length: length as i32, lower: 1 };
     let dimensions = vec![dimension(rows.len()), dimension(rows.first().map_or(0, Vec::len))];
@@ -217,7 +219,8 @@ pub fn pg_statistic_ext(scope: &Scope<'_>) -> Vec<Row> {
     shown.collect()
 }
 
-/// `pg_get_statisticsobjdef_expressions`.
+/// Implements `pg_get_statisticsobjdef_expressions`: returns the expressions of a statistics object
+/// as an array of text.
 pub fn shown_expressions(scope: &Scope<'_>, oid: Oid) -> Option<Datum> {
     let statistics = scope.catalog.statistics(oid).filter(|one| !one.expressions.is_empty())?;
     let table = &**scope.catalog.relation(statistics.table)?;
@@ -226,7 +229,8 @@ pub fn shown_expressions(scope: &Scope<'_>, oid: Oid) -> Option<Datum> {
     Some(array(oid::TEXT, statistics.expressions.iter().map(shown).collect()))
 }
 
-/// `pg_get_statisticsobjdef_columns`.
+/// Implements `pg_get_statisticsobjdef_columns`: lists the columns and expressions of a statistics
+/// object.
 pub fn shown_columns(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     let statistics = scope.catalog.statistics(oid)?;
     let table = &**scope.catalog.relation(statistics.table)?;
@@ -251,7 +255,8 @@ pub fn shown_columns(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     )
 }
 
-/// `pg_get_statisticsobjdef`.
+/// Implements `pg_get_statisticsobjdef`: returns the CREATE STATISTICS statement of a statistics
+/// object.
 pub fn definition(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     let statistics = scope.catalog.statistics(oid)?;
     let words = [('d', "ndistinct"), ('f', "dependencies"), ('m', "mcv")];

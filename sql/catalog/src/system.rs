@@ -19,7 +19,8 @@ pub struct SessionActivity {
     pub transaction_started_at: Option<i64>,
     pub query_started_at: Option<i64>,
     pub state_changed_at: i64,
-    /// `active`, `idle`, `idle in transaction`, `idle in transaction (aborted)`.
+    /// The session's state: `active`, `idle`, `idle in transaction` or `idle in transaction
+    /// (aborted)`.
     pub state: String,
     pub query: String,
     pub uses_tls: bool,
@@ -100,11 +101,11 @@ pub struct AdvisoryKey {
     pub part: i16,
 }
 
-/// The value of `AdvisoryKey::part` that marks an entry as a table lock. It is needed because table
-/// locks and advisory locks are passed to `pg_locks` in one list.
+/// A special value of `AdvisoryKey::part` which says that the lock is a table lock, not an advisory
+/// lock. Both kinds of lock are passed to `pg_locks` in one list.
 pub const TABLE_PART: i16 = 0;
-/// The value of `AdvisoryKey::part` that marks an entry as a row lock. It is needed because row
-/// locks and advisory locks are passed to `pg_locks` in one list.
+/// A special value of `AdvisoryKey::part` which says that the lock is a row lock, not an advisory
+/// lock. Both kinds of lock are passed to `pg_locks` in one list.
 pub const ROW_PART: i16 = -1;
 
 /// A request for an advisory lock.
@@ -125,7 +126,7 @@ pub struct AdvisoryLock {
     pub process_id: i32,
     pub database: Oid,
     pub key: AdvisoryKey,
-    /// `ShareLock`, `ExclusiveLock` …
+    /// The lock mode as `pg_locks` shows it, such as `ShareLock` or `ExclusiveLock`.
     pub mode: &'static str,
     /// When the wait began; `None` if the lock is held.
     pub waiting_since: Option<i64>,
@@ -166,7 +167,8 @@ pub struct Measurement {
     pub value_bytes: u64,
 }
 
-/// The state and services of the session and its node.
+/// The interface through which system catalogs and system functions reach the current session and
+/// its node.
 pub trait SystemContext: EvalContext {
     fn current_role(&self) -> Oid;
 
@@ -205,7 +207,8 @@ pub trait SystemContext: EvalContext {
         Ok(Measurement::default())
     }
 
-    /// The exact size of which [`SystemContext::stored_bytes`] is an estimate.
+    /// Measures the exact size in bytes of a table or index. [`SystemContext::stored_bytes`]
+    /// returns an estimate of this size.
     fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
         self.measure(table, index).map(|found| found.key_bytes + found.value_bytes)
     }
@@ -274,7 +277,7 @@ pub trait SystemContext: EvalContext {
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock>;
 
-    /// The sessions that a session waits for.
+    /// Returns the process ids of the sessions that block the session `process_id`.
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32>;
 
     /// Queues a notification, which listeners receive if the transaction commits.
@@ -286,7 +289,8 @@ pub trait SystemContext: EvalContext {
     /// How full the queue of notifications is, from 0 to 1.
     fn notification_queue_usage(&self) -> f64;
 
-    /// `sys.transaction_status(uuid)`: `committed`, `not committed`, `in progress`, `forgotten`.
+    /// Implements `sys.transaction_status(uuid)`, which returns `committed`, `not committed`, `in
+    /// progress` or `forgotten`.
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String>;
 
     /// `sys.wait_for_job(bigint)`: waits for the job, and returns its error if it fails.

@@ -327,7 +327,7 @@ fn system_relation_rows_match_column_types() {
 }
 
 #[test]
-fn equality_conditions_filter_system_rows() {
+fn equality_conditions_filter_system_catalog_rows() {
     let (catalog, session) = (catalog(), Session::default());
     let count = |name: &str, column: &str, wanted: Datum| {
         let relation = catalog.relation_by_name(11, name).expect("a system relation");

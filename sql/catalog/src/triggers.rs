@@ -37,12 +37,12 @@ pub struct Trigger {
     /// When the trigger fires, as in `pg_trigger.tgenabled`: `O` (normally), `D` (disabled), `R`
     /// (replica only) or `A` (always).
     pub enabled: char,
-    /// Created by CREATE CONSTRAINT TRIGGER.
+    /// Whether the trigger was created by CREATE CONSTRAINT TRIGGER.
     pub constraint: bool,
     pub deferrable: bool,
     /// The table in the FROM clause of a constraint trigger; 0 if there is none.
     pub other_table: Oid,
-    /// Names of transition tables.
+    /// The names that the REFERENCING clause gives to the OLD and NEW transition tables.
     pub old_table: Option<String>,
     pub new_table: Option<String>,
     pub comment: Option<String>,
@@ -58,7 +58,7 @@ impl Trigger {
             && (self.kind & ROW != 0) == row
     }
 
-    /// Whether the trigger runs in place of this event on a view's rows.
+    /// Whether this is an enabled INSTEAD OF trigger for `event`.
     pub fn is_instead(&self, event: i16) -> bool {
         matches!(self.enabled, 'O' | 'A') && self.kind & INSTEAD != 0 && self.kind & event != 0
     }
@@ -125,7 +125,7 @@ pub fn pg_trigger(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// `pg_get_triggerdef`.
+/// Implements `pg_get_triggerdef`: returns the CREATE TRIGGER statement of a trigger.
 pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
     let (relation, trigger) = scope.user_relations().find_map(|relation| {
         let trigger = relation.triggers.iter().find(|trigger| trigger.oid == oid)?;

@@ -76,7 +76,8 @@ fn unknown_type(type_oid: Oid) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"))
 }
 
-/// The underlying type and modifier of a domain over `base`, through any further domains.
+/// Given a domain's `base` type and `modifier`, follows any further domains, and returns the first
+/// type that is not a domain, with its modifier.
 pub fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
     let (mut found, mut depth) = ((base, modifier), 0);
     while let Some(UserTypeKind::Domain { base, modifier, .. }) =
@@ -104,7 +105,8 @@ fn check_nulls<'v>(
     Ok(())
 }
 
-/// Reads a value from its text form, and checks the domains in it.
+/// Parses a value from its text form, and checks the constraints of every domain type that occurs
+/// in it.
 pub fn read_value(
     catalog: &Catalog,
     context: &dyn EvalContext,

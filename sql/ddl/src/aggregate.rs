@@ -231,8 +231,8 @@ fn resolve_support_function(
                 || is_polymorphic(*declared)
                     && is_compatible_family(*given) == is_compatible_family(*declared)
         });
-    // Reject the function if two of its parameters from the same polymorphic family (`anyelement`
-    // or `anycompatible`) would receive one polymorphic and one concrete argument type.
+    // Reject the function if a polymorphic type and a concrete type would be passed to two
+    // parameters of the same polymorphic family (`anyelement` or `anycompatible`).
     let pairs =
         || given.iter().zip(definition.arguments.iter()).filter(|pair| is_polymorphic(*pair.1));
     let is_mixed = pairs().any(|(open, family)| {
@@ -308,8 +308,9 @@ fn resolve_state_type(
     }
 }
 
-/// Resolves the transition function. A strict one without an initial value takes the first input as
-/// its state, so the two types must be compatible.
+/// Resolves an aggregate's transition function. If the function is strict and the aggregate has no
+/// initial value, the first input becomes the state, so the input type and the state type must be
+/// compatible.
 fn resolve_transition(
     scope: &Scope<'_>,
     implementation: &ImplementationOptions,
@@ -403,8 +404,8 @@ fn resolve_moving_parts(
     }))
 }
 
-/// The OID of the combine function, or 0. Rejects serialization functions, which require the state
-/// type `internal`.
+/// Resolves an aggregate's combine function, and returns its OID, or 0 if there is none. Rejects
+/// SERIALFUNC and DESERIALFUNC, because they require the state type `internal`.
 fn resolve_combine_function(
     scope: &Scope<'_>,
     attributes: &Attributes,

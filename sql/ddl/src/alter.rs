@@ -1,5 +1,6 @@
-//! ALTER TABLE. The actions run one at a time, each on the catalog that the previous one left. They
-//! run in PostgreSQL's passes, with drops first, and not in the order written.
+//! ALTER TABLE. Its actions run one at a time, and each sees the catalog changes of the earlier
+//! ones. As in PostgreSQL, they are ordered by kind, with drops first, instead of in the order
+//! written.
 
 use catalog::{Catalog, ConstraintKind, IndexKey, Relation, RelationKind};
 use syntax::ast::{
@@ -231,8 +232,8 @@ fn reset_parameters(
     put_with_parameters(ddl, table)
 }
 
-/// Writes a relation whose `WITH (…)` parameters have changed, and applies those that have an
-/// effect.
+/// Stores the descriptor of a relation whose `WITH (…)` parameters have changed, and applies the
+/// parameters that have an effect in Quorate.
 fn put_with_parameters(ddl: &mut DdlContext<'_>, mut relation: Relation) -> SqlResult<()> {
     if let Some(view) = &mut relation.view {
         let is_on = |wanted: &str| {
@@ -248,8 +249,8 @@ fn put_with_parameters(ddl: &mut DdlContext<'_>, mut relation: Relation) -> SqlR
         }
     }
     let old = lookup::relation_by_oid(ddl.catalog(), relation.oid)?;
-    // The home region is part of the table id, so changing it requires a rewrite under a new id.
-    // The rewrite changes every key and moves the rows to another shard.
+    // The table id encodes the table's `home_region`, so changing that parameter requires a rewrite
+    // under a new id. The rewrite changes every key and moves the rows to another shard.
     if catalog::is_stored(relation.kind)
         && table_ids::home_region(&old) != table_ids::home_region(&relation)
     {
@@ -410,8 +411,9 @@ fn using_columns(action: &AlterTableAction) -> Vec<String> {
     }
 }
 
-/// The pass in which an action runs, as in PostgreSQL: drops, type changes, new columns, column
-/// attributes, keys, then the rest.
+/// Returns the number of the pass in which an ALTER TABLE action runs. The passes are ordered as in
+/// PostgreSQL: drops, type changes, new columns, column attributes, keys, and then all other
+/// actions.
 fn pass_number(action: &AlterTableAction) -> u8 {
     match action {
         AlterTableAction::DropColumn { .. } | AlterTableAction::DropConstraint { .. } => 0,
@@ -436,7 +438,8 @@ fn pass_number(action: &AlterTableAction) -> u8 {
 }
 
 /// Fails if a primary key or unique constraint names a column that does not exist. For a primary
-/// key, the error is the one of SET NOT NULL, because PostgreSQL runs that implicit action first.
+/// key, the error is the one that SET NOT NULL would raise, because PostgreSQL first runs that
+/// action implicitly.
 fn require_key_columns(table: &Relation, kind: &syntax::ast::ConstraintKind) -> SqlResult<()> {
     let (key, is_primary) = match kind {
         syntax::ast::ConstraintKind::PrimaryKey(key) => (key, true),

@@ -61,7 +61,8 @@ pub(crate) fn add_column(
         }
         None => text,
     };
-    // Without a default, NOT NULL holds only if the table is empty.
+    // The new column has no default, so existing rows have NULL in it, and NOT NULL can hold only
+    // if the table is empty.
     let depends_on_rows = not_null && text.is_none();
     match text {
         None => {
@@ -72,8 +73,9 @@ pub(crate) fn add_column(
         }
         Some(text) => match expressions::constant_default(ddl.scope(), &table, &text, ty)? {
             Some(value) if value.is_null() && !not_null => {}
-            // Store a constant default as the column's `missing` value. A `merge = delta` column
-            // must be physically present in every row, so it falls through to the rewrite below.
+            // Store a constant default as the column's `missing` value, which existing rows then
+            // report without a rewrite. A `merge = delta` column must be physically present in
+            // every row, so it takes the rewrite below instead.
             Some(value) if !value.is_null() && !new.column.merges_deltas() => {
                 let mut bytes = Vec::new();
                 encoding::spill::write_datum(&value, &mut bytes);

@@ -17,7 +17,7 @@ use crate::lookup::{self, referenced_name};
 use crate::option_values::{parse_boolean, parse_name, parse_text};
 use crate::{index_method, privileges, set_schema};
 
-/// The locale of a [`Collation`], as the pair of its fields `locale` and `libc`.
+/// The locale of a [`Collation`], as the pair `(collation.locale, collation.libc)`.
 type Locale = (Option<String>, Option<(String, String)>);
 
 const OPTIONS: [&str; 8] =

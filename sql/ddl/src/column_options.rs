@@ -1,5 +1,5 @@
-//! Options of columns: `WITH (merge = delta)` in a definition, `ALTER COLUMN ... SET (...)` and
-//! `RESET (...)` later.
+//! Column options, which are set by `WITH (merge = delta)` in a column definition, and changed by
+//! `ALTER COLUMN ... SET (...)` and `RESET (...)`.
 
 use catalog::descriptor::MERGE;
 use catalog::{Column, Relation};

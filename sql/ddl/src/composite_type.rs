@@ -53,8 +53,8 @@ pub(crate) fn alter_attributes(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> 
     )
 }
 
-/// Converts stored values of the row types whose relations have gained or lost columns in this
-/// statement.
+/// If this statement added or dropped columns of a relation, converts the stored values of that
+/// relation's row type to the new list of fields.
 pub(crate) fn rewrite_row_types(ddl: &mut DdlContext<'_>) -> SqlResult<()> {
     let mut sources = FieldSources::new();
     for change in ddl.scope().changes() {

@@ -13,7 +13,8 @@ use crate::context::{DdlContext, Scope};
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::{DdlEnvironment, RowWork, lookup, privileges};
 
-/// The other encodings that PostgreSQL supports, in the form of [`normalize_name`].
+/// The encodings other than UTF8 that PostgreSQL supports, spelled as [`normalize_name`] returns
+/// them.
 const OTHER_ENCODINGS: &[&str] = &[
     "sqlascii",
     "eucjp",
@@ -341,7 +342,8 @@ pub(crate) fn alter_database(ddl: &mut DdlContext<'_>, alter: &AlterDatabase) ->
     let name = &alter.name.name;
     let found = ddl.catalog().database_by_name(name).map(|found| (**found).clone());
     let mut changed = found.clone().unwrap_or_default();
-    // Invalid options are reported before a missing database.
+    // Apply the options first, so that an invalid option is reported even if the database does not
+    // exist.
     apply_alter_options(&alter.options, &mut changed)?;
     let before = found.ok_or_else(|| undefined_database(name))?;
     if !privileges::has_rights_of(ddl.scope(), before.owner) {

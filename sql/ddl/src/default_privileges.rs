@@ -16,7 +16,8 @@ use crate::grant::acl::AclChange;
 use crate::grant::{self, INVALID_GRANT_OPERATION};
 use crate::lookup;
 
-/// The `pg_default_acl.defaclobjtype` code of an object type, and its name in [`crate::grant`].
+/// Returns the `pg_default_acl.defaclobjtype` code of an object type, and the name that the module
+/// [`crate::grant`] uses for that type.
 fn kind_of(object_type: ObjectType) -> Option<(char, &'static str)> {
     Some(match object_type {
         ObjectType::Table => ('r', "table"),

@@ -33,7 +33,8 @@ pub(crate) fn new_column(number: AttributeNumber, name: &str, ty: SqlType) -> Co
     }
 }
 
-/// A relation without columns, whose table id is its OID.
+/// Creates the descriptor of a relation that has no columns yet. Its OID also serves as its table
+/// id.
 pub(crate) fn new_relation(
     oid: Oid,
     schema: Oid,

@@ -62,7 +62,8 @@ pub(crate) fn is_ddl(statement: &Statement) -> bool {
         | Statement::AlterDefaultPrivileges(_)
         | Statement::GrantRole(_)
         | Statement::RefreshMaterializedView(_) => true,
-        // This variant also covers unsupported object types, which `execute` rejects.
+        // `CreateDefinition` counts as DDL even for an unsupported object type. `execute` rejects
+        // those types later.
         Statement::CreateDefinition(_) => true,
         other => unsupported_name(other).is_some(),
     }
@@ -79,7 +80,8 @@ pub(crate) fn rejected_statement_name(statement: &Statement) -> Option<&'static 
     })
 }
 
-/// The name of an unsupported DDL statement.
+/// Returns the name of the statement, such as `CREATE RULE`, if it is DDL that Quorate does not
+/// support.
 fn unsupported_name(statement: &Statement) -> Option<&'static str> {
     Some(match statement {
         Statement::CreateRule(_) => "CREATE RULE",

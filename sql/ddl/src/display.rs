@@ -114,7 +114,7 @@ fn describe_routine(scope: &Scope<'_>, oid: Oid) -> String {
     }
 }
 
-/// The word for a relation in messages.
+/// The word by which error messages name this kind of relation.
 pub(crate) fn relation_kind_name(kind: RelationKind) -> &'static str {
     match kind {
         RelationKind::Table | RelationKind::Virtual => "table",

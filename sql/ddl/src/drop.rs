@@ -18,7 +18,7 @@ use crate::{
     text_search, trigger,
 };
 
-/// The maximum number of dependents that a message lists.
+/// The maximum number of dependent objects that an error or notice of DROP lists.
 const MAXIMUM_LISTED: usize = 100;
 
 fn format_detail(lines: &[String]) -> String {
@@ -324,7 +324,8 @@ pub(crate) fn drop_with_dependents(
 ) -> SqlResult<()> {
     let reached = dependents::find_all(ddl.scope(), &targets)?;
     let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
-    // Automatic dependents and the parts of a dropped table need no CASCADE and are not reported.
+    // Collect the dependents that need CASCADE. This excludes those that are dropped automatically,
+    // and the parts of a table that is itself dropped; these are not reported either.
     let mut cascaded: Vec<(Object, Object)> = Vec::new();
     for found in &reached {
         let owning_table = found.object.table().map(Object::Relation);
@@ -443,11 +444,12 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
                     tables.entry(of.parent).or_default();
                 }
             }
-            // Members of extensions are built in and have no descriptors.
+            // A routine, operator or text search object with a built-in OID belongs to an
+            // extension. It has no descriptor to remove.
             Object::Routine(oid) | Object::Operator(oid) | Object::TextSearch(oid)
                 if oid < types::oid::FIRST_USER_OID => {}
-            // Array types and row types are stored in the descriptor of their element type or
-            // relation.
+            // A type without a descriptor needs no removal. It is an array type or a row type,
+            // which is stored in the descriptor of its element type or relation.
             Object::Type(oid) if ddl.catalog().user_type(oid).is_none() => {}
             Object::Type(oid)
             | Object::Schema(oid)

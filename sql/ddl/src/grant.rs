@@ -289,8 +289,8 @@ fn grant_relation(
         let mut letters = String::new();
         push_privilege(&mut letters, privilege, "column")?;
         for name in &privilege.columns {
-            // Ignore grants on system columns. They have no ACL, because a privilege on any column
-            // covers them.
+            // Ignore a grant on a system column. System columns have no ACL of their own: a
+            // privilege on any ordinary column also applies to them.
             if relation.column(name).is_none()
                 && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
             {

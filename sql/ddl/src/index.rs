@@ -125,8 +125,8 @@ fn define_index(
         nulls_not_distinct: create.nulls_not_distinct,
         primary: false,
         predicate,
-        // The same transaction builds the index, so any snapshot that sees the index sees all its
-        // entries.
+        // The index is valid at once: the transaction that creates it also builds it, so any
+        // snapshot that sees the index sees all its entries.
         state: IndexState::Valid,
         method: method.to_owned(),
         comment: None,

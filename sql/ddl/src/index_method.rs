@@ -17,7 +17,8 @@ use crate::storage_parameters::ValidValues;
 use crate::table::constraints;
 use crate::{display, index, vector_index};
 
-/// Whether the method's operator classes are listed in [`OperatorClass`].
+/// Whether the index access method is one whose operator classes are described by
+/// [`OperatorClass`].
 pub(crate) fn has_listed_classes(method: &str) -> bool {
     matches!(method, "gin" | "gist" | "spgist" | "brin")
 }
@@ -98,8 +99,8 @@ pub(crate) fn resolve_listed_class(
     type_oid: Oid,
     name: Option<&str>,
 ) -> SqlResult<String> {
-    // The built-in and `pg_trgm` classes of `gin` are available without CREATE EXTENSION, for
-    // compatibility with the first release.
+    // The built-in and `pg_trgm` operator classes of `gin` are available without CREATE EXTENSION,
+    // for compatibility with Quorate's first release.
     let is_original = |class: &OperatorClass| {
         class.method == "gin" && matches!(class.extension, None | Some("pg_trgm"))
     };

@@ -33,13 +33,15 @@ pub trait DdlEnvironment: CatalogView {
     /// Allocates a table id, never reused, for the rows of a temporary table.
     fn allocate_temporary_table(&self) -> SqlResult<TableId>;
 
-    /// An id for a new index of `table`, at least its `next_index`. An implementation whose index
-    /// entries can outlive a rollback must never return the same id twice.
+    /// Allocates an id for a new index of `table`, which is at least `table.next_index`. If the
+    /// entries of an index can remain in storage after a rollback, the implementation must never
+    /// return the same id twice.
     fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16> {
         Ok(table.next_index)
     }
 
-    /// The cluster's home regions. A table id identifies a region by its position in this list.
+    /// The regions that a table can name in its `home_region` parameter. A table id identifies a
+    /// region by its position in this list.
     fn home_regions(&self) -> Vec<String> {
         Vec::new()
     }
@@ -80,7 +82,7 @@ pub trait DdlEnvironment: CatalogView {
 /// The effects of one DDL statement, for the query processor to apply.
 #[derive(Default)]
 pub struct DdlEffects {
-    /// The command tag: `CREATE TABLE`.
+    /// The command tag that is sent to the client, such as `CREATE TABLE`.
     pub tag: String,
     pub changes: Vec<DescriptorChange>,
     pub schema: Vec<SchemaUse>,
@@ -91,8 +93,9 @@ pub struct DdlEffects {
     pub notices: Vec<SqlError>,
 }
 
-/// For each changed composite type, the former positions of the fields that remain, in their new
-/// order. Newly added fields follow the remaining fields and are not listed.
+/// Describes how the fields of changed composite types moved. Maps each type's OID to the old
+/// position of each field that remains, in the new field order. Added fields come after these and
+/// are not listed.
 pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
 
 /// An operation on stored rows that a DDL statement requires.
@@ -135,7 +138,8 @@ pub enum RowWork {
     DropIndexRows { table: TableId, index: u16 },
     /// Register a newly created table, whose rows only this transaction can see until it commits.
     FreshTable { table: TableId },
-    /// CREATE TABLE AS, SELECT INTO, CREATE and REFRESH MATERIALIZED VIEW: insert the query's rows.
+    /// Run the query and insert its rows into the table. Used by CREATE TABLE AS, SELECT INTO, and
+    /// CREATE and REFRESH MATERIALIZED VIEW.
     Populate { table: Oid, query: String },
     /// Copy the template's contents into a new database.
     FillDatabase { database: Oid, template: Oid },

@@ -112,8 +112,8 @@ pub(crate) fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
 }
 
 impl Locks {
-    /// Derives the locks from a statement's effects. `resolved` holds the objects that its
-    /// expressions and queries name.
+    /// Computes the locks that a DDL statement needs from its effects. `resolved` holds the OIDs of
+    /// the objects that the statement's expressions and queries refer to.
     pub(crate) fn of(
         statement: &Statement,
         (before, after): (&Catalog, &Catalog),
@@ -144,8 +144,8 @@ impl Locks {
                         .extend(granted.flat_map(|one| before.memberships(one.role)));
                     locks.take(new.oid, ShareUpdateExclusive);
                 }
-                // Altering a role or a database takes a weak lock, because only DROP can invalidate
-                // another statement's reference to it.
+                // Altering a database takes only a weak lock, because only DROP can invalidate
+                // another statement's reference to it. The same holds for a role.
                 (Some(_), Descriptor::Database(new)) => locks.take(new.oid, ShareUpdateExclusive),
                 (Some(_), _) => locks.take(new.oid(), mode),
             }
@@ -203,12 +203,12 @@ impl Locks {
 }
 
 /// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers can continue, and returns
-/// the partition. The caller must commit the statement by itself, and then exclude the writers that
-/// still route rows to that partition.
+/// the partition's OID. The caller must commit the statement in a transaction of its own, and then
+/// block the writers that still route rows to that partition.
 ///
-/// Writers remain excluded from tables whose foreign keys are revalidated. They are also excluded
-/// from a partition that loses a deferrable trigger, because their pending trigger events would be
-/// dropped.
+/// The locks still block writers of tables whose foreign keys are revalidated. They also block
+/// writers of a partition that loses a deferrable trigger, because those writers' pending trigger
+/// events would be dropped.
 pub fn weaken_concurrent_detach(
     statement: &Statement,
     catalog: &Catalog,
@@ -235,10 +235,10 @@ pub fn weaken_concurrent_detach(
     for (oid, mode) in &mut effects.locks.modes {
         *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
-    // Only the tables in `excluded` still block writers, so only they keep their conflict records.
-    // Then make the statement conflict as a writer of the partition and its ancestors. A
-    // concurrently added foreign key that references one of these tables then conflicts, instead of
-    // relying on the detached rows.
+    // Keep the schema conflict checks only for the tables in `excluded`, whose writers stay
+    // blocked. For the partition and its ancestors, make the statement conflict as an ordinary
+    // writer would. A concurrently added foreign key that references one of these tables then
+    // conflicts, instead of relying on the detached rows.
     effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         effects.locks.take(table, RowExclusive);

@@ -12,7 +12,8 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, undefined_relation, unsupported, without_position};
 use crate::{DdlEnvironment, privileges};
 
-/// The name of an object that is referenced by name alone.
+/// Returns the name in a reference to an object, such as a table or type, that is identified by its
+/// name alone. Fails for other references, such as one with argument types.
 pub(crate) fn referenced_name(object: &ObjectReference) -> SqlResult<ObjectName> {
     match object {
         ObjectReference::Name(name) => Ok(name.clone()),
@@ -97,7 +98,7 @@ pub(crate) fn find_ignoring_errors(
     find_relation_or_index(scope, name).ok().flatten()
 }
 
-/// A table, view or sequence that must exist.
+/// Resolves the name of a table, view or sequence. Fails if it does not exist or names an index.
 pub(crate) fn resolve_relation(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Arc<Relation>> {
     match find_relation_or_index(scope, name)? {
         Some(RelationOrIndex::Relation(relation)) => Ok(relation),
@@ -133,7 +134,8 @@ pub(crate) fn find_user_type(
         .cloned())
 }
 
-/// As [`creation_schema`], but also checks the schema against the relation's persistence.
+/// Like [`creation_schema`], returns the schema in which to create a relation. A temporary relation
+/// must go into the temporary schema, and an unlogged one must not.
 pub(crate) fn relation_creation_schema(
     scope: &Scope<'_>,
     name: &ObjectName,

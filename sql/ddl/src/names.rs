@@ -119,7 +119,7 @@ pub(crate) fn choose_relation_name(
     })
 }
 
-/// A free name for a constraint without an index.
+/// Chooses an unused name for a constraint that has no index.
 pub(crate) fn choose_constraint_name(
     catalog: &Catalog,
     table: &Relation,

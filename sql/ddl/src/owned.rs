@@ -108,7 +108,7 @@ fn revoke_everywhere(ddl: &mut DdlContext<'_>, role: Oid) {
         let mut lost = revoke_all(&mut relation.grants, relation.owner, role);
         for column in &mut relation.columns {
             lost |= revoke_all(&mut column.grants, relation.owner, role);
-            // A column without grants has no ACL.
+            // Store a column's ACL as `None` once it has no grants left.
             column.grants = column.grants.take().filter(|grants| !grants.is_empty());
         }
         if lost {

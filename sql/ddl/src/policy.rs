@@ -74,7 +74,8 @@ fn row_security_of(scope: &Scope<'_>, table: Oid) -> SqlResult<RowSecurity> {
     if let Some(known) = scope.catalog().row_security(table) {
         return Ok((**known).clone());
     }
-    // The row security descriptor would be stored durably, and so would outlive a temporary table.
+    // Refuse temporary tables, because the row security descriptor would be stored durably and so
+    // would outlive the table.
     if scope.catalog().relation(table).is_some_and(|relation| relation.is_temporary()) {
         return Err(unsupported("row-level security is not supported on temporary tables"));
     }
@@ -122,8 +123,9 @@ fn bind_condition(
     Ok(condition_of(scope.catalog(), relation, text, &bound))
 }
 
-/// Builds a `Condition` with the lists of columns and routines that it uses. The lists are stored
-/// for nodes of cluster version 1, which cannot read dependencies from the bound tree.
+/// Builds a policy's `Condition`, with the lists of the columns and routines that it uses. The
+/// lists are stored for nodes of cluster version 1, which cannot read these dependencies from the
+/// stored expression tree.
 fn condition_of(
     catalog: &Catalog,
     relation: &Relation,
@@ -293,7 +295,8 @@ pub(crate) fn remove_policies(
     Ok(())
 }
 
-/// Changes one policy that a statement names.
+/// Looks up the row-level security policy that `object` names, applies `change` to it, and stores
+/// the result in the catalog.
 fn change_policy(
     ddl: &mut DdlContext<'_>,
     object: &ObjectReference,

@@ -49,7 +49,8 @@ pub(crate) fn reindex(ddl: &mut DdlContext<'_>, reindex: &Reindex) -> SqlResult<
         (_, Some(name)) if name.name() != ddl.environment().database_name() && !reindex.system => {
             Err(unsupported("can only reindex the currently open database"))
         }
-        // System catalogs are computed and have no indexes.
+        // REINDEX SYSTEM has nothing to do: system catalogs are computed on demand and have no
+        // indexes.
         _ if reindex.system => Ok(()),
         _ => rebuild_all(ddl, None),
     }

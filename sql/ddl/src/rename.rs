@@ -191,7 +191,8 @@ fn rename_columns(
     Ok(())
 }
 
-/// Renames a constraint, and the descendants' copies of a check.
+/// Renames a constraint. If it is an inheritable CHECK, also renames its copies in the table's
+/// descendants.
 fn rename_constraints(
     ddl: &mut DdlContext<'_>,
     root: &Relation,

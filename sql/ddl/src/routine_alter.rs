@@ -211,7 +211,8 @@ fn write_routine(ddl: &mut DdlContext<'_>, routine: Routine) {
     ddl.put(Descriptor::Routine(Box::new(routine)));
 }
 
-/// Fails if the schema has a routine of this name and these arguments.
+/// Fails if `schema` already has a routine called `name` with the same input types as the routine
+/// `of`.
 fn require_free_signature(
     scope: &Scope<'_>,
     schema: &Schema,

@@ -79,8 +79,9 @@ fn check_plpgsql(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
         };
         let Err(failure) = syntax::parse(&format!("{before}{text}")) else { return Ok(()) };
         let mut wrong = error(failure.sqlstate, failure.message);
-        // Locate the error by searching the body for the statement's text. If the statement's INTO
-        // clause was removed, the search fails and the error gets no position.
+        // Find the error's position by searching the function body for the text of the failed
+        // statement. If the PL/pgSQL parser removed an INTO clause from that text, the search fails
+        // and the error gets no position.
         let within = (failure.position as usize).saturating_sub(1 + before.len());
         let within = text.char_indices().nth(within).map_or(text.len(), |(offset, _)| offset);
         wrong.fields_mut().location =
@@ -205,8 +206,8 @@ fn check_result(scope: &Scope<'_>, routine: &Routine, result: ResultColumns) -> 
     }
     let is_row = !columns.is_empty();
     let wanted = if columns.is_empty() { vec![routine.result] } else { columns };
-    // A function that returns a row may also end with a statement that returns the whole row as one
-    // column.
+    // If a function returns a composite type, its last statement may also return the whole
+    // composite value as a single column.
     let base = |ty: Oid| functions::type_catalog::base_type(scope.catalog(), ty);
     let is_whole = |ty: Oid| {
         ty == oid::RECORD
@@ -261,7 +262,8 @@ fn relocate_error(mut failure: SqlError, start: u32) -> SqlError {
     failure
 }
 
-/// The return kind and predeclared variables that the PL/pgSQL parser needs.
+/// Builds the context that the PL/pgSQL parser needs for the routine's body: the kind of result
+/// that it returns, and its predeclared variables.
 fn surroundings(routine: &Routine) -> CompileContext {
     let is_trigger = routine.result == oid::TRIGGER;
     let of_trigger = TRIGGER_VARIABLES.iter().filter(|_| is_trigger).map(|name| (*name).to_owned());

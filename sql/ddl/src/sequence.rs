@@ -11,7 +11,7 @@ use crate::errors::{error, undefined_relation, unsupported};
 use crate::lookup::{self, RelationOrIndex};
 use crate::{RowWork, names, privileges, table, type_names};
 
-/// The options that a statement gives, before defaults are filled in.
+/// The sequence options as written in the statement, before defaults are filled in.
 #[derive(Default)]
 struct ParsedOptions {
     type_oid: Option<Oid>,
@@ -284,7 +284,7 @@ pub(crate) fn alter_sequence(ddl: &mut DdlContext<'_>, alter: &AlterSequence) ->
     set_sequence_options(ddl, relation.oid, &alter.options)
 }
 
-/// Changes a sequence in place.
+/// Applies `options`, as given in ALTER SEQUENCE, to an existing sequence.
 pub(crate) fn set_sequence_options(
     ddl: &mut DdlContext<'_>,
     sequence: Oid,

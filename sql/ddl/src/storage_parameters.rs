@@ -17,7 +17,8 @@ pub(crate) enum ValidValues {
     Integer(i64, i64),
     Real(f64, f64),
     Word(&'static [&'static str]),
-    /// A home region, which is validated when the table id is allocated.
+    /// The name of a region, for the parameter `home_region`. It is validated later, when the table
+    /// id is allocated.
     Region,
 }
 

@@ -52,7 +52,8 @@ fn id_without_home_region(environment: &dyn DdlEnvironment, number: u32) -> Tabl
     }
 }
 
-/// The number of the table's home region, if it has one.
+/// Returns the position of the table's `home_region` parameter in the cluster's list of regions, or
+/// `None` if the parameter is not set.
 fn home_region_number(
     environment: &dyn DdlEnvironment,
     relation: &Relation,
@@ -77,8 +78,8 @@ fn home_region_number(
     })
 }
 
-/// Chooses a new table's table id. It is derived from the table's OID, unless the table is
-/// temporary or has a home region.
+/// Chooses the id under which a new table's rows are stored. It is derived from the table's OID,
+/// unless the table is temporary or has the `home_region` parameter.
 pub(crate) fn assign_table_id(
     environment: &dyn DdlEnvironment,
     relation: &mut Relation,

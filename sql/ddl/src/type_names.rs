@@ -38,7 +38,8 @@ fn resolve_without_position(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult
     });
     let mut ty = match builtin {
         Some(builtin) => {
-            // Drop the extension's schema from the stored name, because the schema may be renamed.
+            // If the type belongs to an extension, store its name without a schema, because the
+            // extension's schema may be renamed.
             if functions::extensions::of_type(builtin).is_some() {
                 name.names = vec![last.clone()];
             }

@@ -41,7 +41,7 @@ pub(crate) fn new_type(
 }
 
 /// Resolves the collation of a domain or of a composite type's field. Such values always compare by
-/// bytes, so other collations are rejected.
+/// bytes, so a collation with any other order is rejected.
 pub(crate) fn resolve_part_collation(
     scope: &Scope<'_>,
     collation: Option<&ObjectName>,

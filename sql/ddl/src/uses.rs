@@ -21,7 +21,8 @@ fn needing_cascade(objects: Vec<Object>) -> Vec<(Object, bool)> {
     objects.into_iter().map(|object| (object, false)).collect()
 }
 
-/// The object to drop when something that the stored definition references is dropped.
+/// Returns the object, such as a default or a constraint, that the stored definition belongs to.
+/// This object must be dropped if something that the definition references is dropped.
 fn owning_object(stored: &Stored<'_>) -> Object {
     let table = stored.owner.relation();
     let oid = table.map_or(stored.descriptor, |table| table.oid);
@@ -68,7 +69,9 @@ fn build_usage_index(context: Context<'_>) -> UsageIndex {
     uses
 }
 
-/// The objects whose stored definitions have this reference.
+/// Returns the objects whose stored definitions, such as view queries, contain `reference`. Each
+/// comes with a flag that is true if it is dropped automatically, without CASCADE, when the
+/// referenced object is dropped.
 pub(crate) fn users_of(scope: &Scope<'_>, reference: Reference) -> Vec<(Object, bool)> {
     let uses = scope.usage_index(|| {
         stored::with_binder(scope, Owner::None, Usage::Query, |context| {
@@ -105,7 +108,8 @@ pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Objec
     )
 }
 
-/// Views that read the relation, even if their query no longer binds.
+/// Returns the views that read the relation. It uses their recorded dependencies, so it also finds
+/// a view whose query can no longer be bound.
 pub(crate) fn views_of(catalog: &Catalog, relation: Oid) -> Vec<Oid> {
     let reads = |view: &catalog::View| view.depends_on.contains(&relation);
     catalog
@@ -115,8 +119,8 @@ pub(crate) fn views_of(catalog: &Catalog, relation: Oid) -> Vec<Oid> {
         .collect()
 }
 
-/// The triggers, routines, operators and casts that reference the routine outside stored
-/// expressions.
+/// The triggers, routines, operators and casts that use the routine directly, for example as a
+/// trigger's function. Calls in stored expressions are not included.
 pub(crate) fn routine_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
     let mut found = Vec::new();
     for relation in catalog.relations() {

@@ -24,7 +24,7 @@ fn type_name(type_oid: types::Oid) -> String {
 
 /// Formats text as inline code for a Markdown table cell.
 fn code(text: &str) -> String {
-    // A bar would end the cell; no other character needs escaping.
+    // Escape `|`, which would end the Markdown table cell. No other character needs escaping.
     let text = text.replace('|', "\\|");
     if text.contains('`') { format!("`` {text} ``") } else { format!("`{text}`") }
 }

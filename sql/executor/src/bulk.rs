@@ -36,7 +36,8 @@ impl InsertPipeline {
         InsertPipeline { env, target, events: RefCell::default(), rows: 0, has_begun: false }
     }
 
-    /// Prepares the uniqueness checks of rows that are about to be inserted.
+    /// Prefetches the unique keys of rows that are about to be inserted, for the duplicate checks.
+    /// In locking mode it also locks those keys.
     pub fn prefetch<'a>(&self, rows: impl Iterator<Item = &'a Row> + Clone) -> SqlResult<()> {
         let codec = RowCodec::cached(&self.target.relation)?;
         prefetch::unique_keys(&*self.env, &codec, rows.clone())?;
@@ -97,7 +98,8 @@ impl RowCopier {
     pub fn new(env: Arc<dyn Environment>, target: &Target) -> RowCopier {
         let mut relation = (*target.relation).clone();
         relation.triggers.clear();
-        // Existing rows need not satisfy a NOT VALID constraint.
+        // Enforce only the validated CHECK constraints, because existing rows need not satisfy a
+        // NOT VALID constraint.
         let is_valid = |check: &Check| {
             let mut constraints = relation.constraints.iter();
             constraints.find(|known| known.name == check.name).is_none_or(|known| known.validated)
@@ -121,7 +123,8 @@ impl RowCopier {
         RowCopier { env, target }
     }
 
-    /// Deletes rows, given in the new table's format. Missing rows are skipped.
+    /// Deletes rows from the rewritten copy of a table. `rows` must have the columns of that copy.
+    /// Rows that do not exist are skipped.
     pub fn remove(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
         self.each(rows, |writer, id, row| {
             let key = writer.codec().row_key(&row, || id)?;
@@ -142,8 +145,8 @@ impl RowCopier {
         })
     }
 
-    /// Whether [`RowCopier::encode`] can replace [`RowCopier::insert`]: no constraint requires a
-    /// search of other rows.
+    /// Whether [`RowCopier::encode`] can be used instead of [`RowCopier::insert`]. This is so if no
+    /// constraint needs to search other rows, as an exclusion constraint does.
     pub fn can_encode(target: &Target) -> bool {
         target.exclusions.is_empty()
     }
@@ -174,10 +177,10 @@ impl RowCopier {
     }
 }
 
-/// Builds the entries of one index for a batch of existing rows, each given with its key. For a
-/// unique index, a duplicate within the batch fails with 23505. Duplicates of entries from earlier
-/// batches are left to the caller, which must check that the [`Write::key`] of each write with the
-/// exclusive conflict class does not exist yet.
+/// Builds the writes for the entries of one index, for a batch of existing rows, each given with
+/// its key. For a unique index, a duplicate within the batch fails with SQLSTATE 23505. The caller
+/// must detect duplicates of entries from earlier batches: for each write whose conflict class is
+/// `Exclusive`, it must check that [`Write::key`] does not exist yet.
 pub fn build_index_entries(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -294,8 +297,8 @@ pub fn duplicate_error(
     errors::duplicate(env, relation, index, &values)
 }
 
-/// Adds the indexed vectors of `rows` to the sample from which an approximate index trains its
-/// centres.
+/// Adds the indexed vectors of `rows` to the sample from which the cluster centres of a vector
+/// index are computed.
 pub fn sample_vectors(
     env: &dyn Environment,
     codec: &RowCodec,

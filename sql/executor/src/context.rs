@@ -33,7 +33,8 @@ pub struct NodeActuals {
     /// batch.
     pub microseconds: i64,
     pub startup_microseconds: i64,
-    /// Rows that this node read from storage. `bytes_read` counts their keys and values.
+    /// The number of rows that this plan node read from storage. `bytes_read` is the size of their
+    /// keys and values.
     pub rows_read: u64,
     pub bytes_read: u64,
     /// Rows rejected by the node's filter.
@@ -42,7 +43,7 @@ pub struct NodeActuals {
     pub spilled_bytes: u64,
 }
 
-/// The state of a statement outside of its operators. It stays on one thread at a time.
+/// The execution state that all operators of a statement share. Only one thread uses it at a time.
 pub struct Context {
     env: Arc<dyn Environment>,
     statement: Arc<Statement>,
@@ -57,14 +58,15 @@ pub struct Context {
     pub(crate) tid_handles: RefCell<FastMap<u32, crate::tids::TableHandles>>,
     pub(crate) actuals: RefCell<FastMap<usize, NodeActuals>>,
     pub(crate) reads: RefCell<FastMap<usize, Arc<Reads>>>,
-    /// The address of the running plan node, if the statement is instrumented.
+    /// The address of the plan node that is currently running, to which reads are attributed. Set
+    /// only if the statement collects measurements, as for EXPLAIN ANALYZE.
     pub(crate) running: Cell<usize>,
     codecs: RefCell<FastMap<usize, Arc<RowCodec>>>,
     memory: Arc<MemoryAccount>,
     pub(crate) instrumented: bool,
     pub(crate) affected: Cell<u64>,
-    /// The nesting depth of running WITH queries. While it is positive, written rows do not count
-    /// towards the statement's affected rows.
+    /// The number of WITH queries that are currently running, one inside another. Rows written
+    /// while this is positive do not count towards the statement's affected rows.
     pub(crate) cte_depth: Cell<u32>,
     pub(crate) events: RefCell<EventQueue>,
 }

@@ -9,9 +9,9 @@ use crate::context::{Context, internal};
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
-/// The size, in rows, up to which a WITH query's result is computed one batch at a time, so that no
-/// rows are computed before they are needed. Beyond this size, each new chunk of rows doubles the
-/// result, which limits the number of spill files.
+/// Up to this many rows, the result of a WITH query is computed one batch at a time, so that no
+/// rows are computed before they are needed. Beyond that, each new chunk of rows doubles the
+/// buffered result, which limits the number of spill files.
 const EXACT_ROWS: u64 = 1024;
 
 /// The runtime state of a WITH query.

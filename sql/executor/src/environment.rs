@@ -18,7 +18,8 @@ use crate::modify::triggers::{Event, Firing};
 use crate::rows::RowCodec;
 use crate::vector_lists::Lists;
 
-/// A range scan through the transaction: storage at its snapshot, overlaid with its own writes.
+/// A request to scan a key range as the transaction sees it: the stored rows at its snapshot,
+/// overlaid with its own writes.
 #[derive(Clone)]
 pub struct ReadRequest {
     /// The first key of the range (inclusive).
@@ -29,7 +30,7 @@ pub struct ReadRequest {
     /// Only rows that pass this filter are returned. Storage evaluates it for stored rows, and the
     /// transaction for its own uncommitted writes.
     pub filter: Option<Arc<dyn RowFilter>>,
-    /// The maximum number of rows after filtering.
+    /// The maximum number of rows to return. Rows that the filter rejects do not count.
     pub limit: Option<u64>,
 }
 
@@ -47,7 +48,7 @@ pub trait Environment: EvalContext {
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
-    /// Returns the values in the order of the keys.
+    /// Reads several keys at once, and returns their values in the order of the keys.
     fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>>;
 
     fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
@@ -78,12 +79,12 @@ pub trait Environment: EvalContext {
         false
     }
 
-    /// Buffers a write. Fails with 25006 in a read-only transaction and with 54000 above the
-    /// transaction's limits.
+    /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
+    /// transaction, and with 54000 if the transaction exceeds its size limits.
     fn write(&self, write: Write) -> SqlResult<()>;
 
-    /// Buffers a delta: a write that only increments counter columns. `value` is the row as this
-    /// transaction reads it afterwards.
+    /// Adds a delta to the write set: a write that only increments `merge = delta` columns. `value`
+    /// is the row as this transaction will read it afterwards.
     fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()>;
 
     /// Registers a conflict check on a key that is not written, such as a row under `FOR UPDATE` or
@@ -115,8 +116,9 @@ pub trait Environment: EvalContext {
     /// include rows that do not match.
     fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>>;
 
-    /// Returns a table, bound for writing. Used for tables that the plan does not name, such as
-    /// partitions and the referencing tables of foreign keys.
+    /// Returns the description of a table that is needed to write to it, with its constraints and
+    /// expressions bound. Used for tables that the plan does not name, such as partitions and the
+    /// referencing tables of foreign keys.
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
     /// Evaluates a trigger's WHEN condition.
@@ -154,7 +156,7 @@ pub trait Environment: EvalContext {
     }
 
     /// Runs a task on a helper thread. Returns `false`, and drops the task, if no thread is free.
-    /// The task ends soon after the statement.
+    /// The task ends soon after the statement ends.
     fn help(&self, task: Box<dyn FnOnce() + Send>) -> bool {
         drop(task);
         false
@@ -179,7 +181,8 @@ pub trait Environment: EvalContext {
         None
     }
 
-    /// `session_replication_role = replica`: foreign keys and ordinary triggers are off.
+    /// Whether `session_replication_role` is `replica`, which turns off foreign key checks and
+    /// ordinary triggers.
     fn is_replica(&self) -> bool {
         false
     }
@@ -194,11 +197,13 @@ pub struct DeferredCheck {
     /// The referencing row's values of the key columns, in key order. Empty for an exclusion
     /// constraint, whose check reads the row.
     pub values: Row,
-    /// The key of one referencing row to check. `rows` says whether other rows with the same values
-    /// are checked too. The check passes if all of these rows have been deleted.
+    /// The key of one referencing row to check. The field `rows` says whether other rows with the
+    /// same foreign key values are checked too. The check passes if all rows to be checked have
+    /// been deleted.
     pub row_key: Bytes,
     pub rows: CheckedRows,
-    /// Set if this is a constraint trigger rather than a check.
+    /// The constraint trigger to fire, if this entry stands for a deferred trigger instead of a
+    /// constraint check.
     pub trigger: Option<Arc<DeferredTrigger>>,
 }
 
@@ -210,8 +215,8 @@ pub enum CheckedRows {
     One,
     /// The rows that this transaction has written.
     Written,
-    /// Check every child row with these values, because their parent row was removed. Other
-    /// transactions can still change the keys of these child rows.
+    /// Check all child rows that have these values, because their parent row was removed. Other
+    /// transactions may still change the foreign key columns of these child rows.
     All,
 }
 

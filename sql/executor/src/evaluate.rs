@@ -26,7 +26,7 @@ use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{FastMap, HashKey, KeySet, normalize};
 
-/// A list of constants as a hash set.
+/// The constants of an IN list or array, as a hash set for fast membership tests.
 pub struct InSet {
     keys: KeySet,
     has_null: bool,
@@ -85,7 +85,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Runs `body` with a value in an execution parameter's slot.
+    /// Runs `body` in a scope in which the executor's internal parameter `slot` has this value.
     fn with_slot<T>(
         &self,
         slot: ExecParameter,
@@ -239,8 +239,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             collections::any_all(operand, array, function, *all, row, scope)
         }
         Expr::Array { elements, element, nested } => {
-            // For an array of anonymous records, use the element type that identifies the first
-            // record's fields, so that the array keeps their names.
+            // For an array of anonymous records, replace the element type `record` with the
+            // internal OID, if any, that identifies the first record's fields, so that the array
+            // keeps the field names.
             let element = match elements.first() {
                 Some(first) if *element == oid::RECORD && !nested => {
                     functions::record_shapes::identifier(expression_type(first))
@@ -313,7 +314,7 @@ fn null_if(
     Ok(if same { Datum::Null } else { left })
 }
 
-/// `ROW(…)`.
+/// Evaluates the row constructor `ROW(…)`.
 fn record(fields: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     let mut values = Vec::with_capacity(fields.len());
     for field in fields {
@@ -458,7 +459,8 @@ fn in_list(
     if value.is_null() {
         return Ok(if list.is_empty() { Some(false) } else { None });
     }
-    // The hash set implements only built-in equality.
+    // Use a hash set of the IN list only for a built-in `=`, because the set cannot apply a
+    // user-defined equality function.
     if equal.oid < oid::FIRST_USER_OID
         && let Some(set) = set_of(list, scope)
     {

@@ -138,8 +138,8 @@ impl Execution {
         run_events(self.context.env(), &self.context.events)
     }
 
-    /// Completes the statement when no more rows are wanted. A modification whose rows were never
-    /// requested runs only here.
+    /// Completes the statement when the caller wants no more rows. If it modifies data and none of
+    /// its rows were requested, it has not run yet, and is executed now.
     pub fn finish(&mut self) -> SqlResult<()> {
         limits::catch(|| match self.source {
             Source::Unrun => self.run_modification(),
@@ -166,7 +166,8 @@ impl Execution {
         Some(actuals)
     }
 
-    /// Rows and index entries that all nodes have read so far, if they are instrumented.
+    /// The number of rows and index entries that all plan nodes have read so far. They are counted
+    /// only if instrumentation is on, as under EXPLAIN ANALYZE.
     pub fn rows_read(&self) -> u64 {
         self.context.reads.borrow().values().map(|reads| reads.rows()).sum()
     }

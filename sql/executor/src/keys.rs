@@ -1,4 +1,4 @@
-//! Keys of sorts and of hash tables.
+//! Hashing and comparison of the keys that sorts and hash tables use.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -17,8 +17,8 @@ pub struct FastHasher(u64);
 
 impl Hasher for FastHasher {
     fn finish(&self) -> u64 {
-        // The upper bits select spill partitions and the lower bits select buckets, so both must be
-        // well mixed.
+        // Mix both halves of the hash well, because its upper bits select the spill partition and
+        // its lower bits select the hash table bucket.
         let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         mixed ^ (mixed >> 29)
     }
@@ -146,7 +146,7 @@ pub fn normalize(value: Datum, type_oid: types::Oid) -> Datum {
     }
 }
 
-/// Undoes [`normalize`] for output.
+/// Pads a `char(n)` value with blanks to its declared width for output, which undoes [`normalize`].
 pub fn denormalize(value: &Datum, ty: SqlType) -> Datum {
     match value {
         Datum::Text(text) if ty.oid == oid::BPCHAR && ty.modifier > 4 => {
@@ -160,7 +160,8 @@ pub fn denormalize(value: &Datum, ty: SqlType) -> Datum {
     }
 }
 
-/// The values of key expressions for one row. Plain columns are borrowed.
+/// The values of key expressions for one row. If an expression is just a column, its value is
+/// borrowed from the row instead of copied.
 pub type BorrowedKeys<'a> = SmallVec<[Cow<'a, Datum>; 4]>;
 
 #[inline(always)]
@@ -193,7 +194,8 @@ fn computed_key<'a>(
     })
 }
 
-/// Returns the columns of the key expressions, if all are plain columns that need no normalization.
+/// Returns the column positions of the key expressions if each is a plain column. Returns `None` if
+/// one is not, or is a `char(n)` column, whose trailing blanks must be trimmed first.
 pub fn plain_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
     let column = |expression: &Expr| match expression {
         Expr::Column { index, ty } if ty.oid != oid::BPCHAR => Some(*index),
@@ -215,7 +217,7 @@ pub fn key_of(expressions: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResu
     Ok(HashKey::new(values))
 }
 
-/// One ORDER BY key, resolved to a column.
+/// One ORDER BY key: the position of the column to compare, and the sort direction.
 #[derive(Clone, Copy, Debug)]
 struct OrderItem {
     column: usize,
@@ -260,7 +262,7 @@ impl SortOrder {
         SortOrder { items, plain: false }
     }
 
-    /// An order for rows that contain only the evaluated keys.
+    /// Creates a sort order for rows that consist only of the already evaluated sort keys.
     pub fn over_keys(keys: &[SortKey]) -> SortOrder {
         let items = keys
             .iter()
@@ -307,7 +309,7 @@ impl SortOrder {
         if self.plain { self.compare(left.1, right.1) } else { self.compare(left.0, right.0) }
     }
 
-    /// Compares by the first `count` items only.
+    /// Compares two rows by only the first `count` sort keys.
     pub fn compare_prefix(&self, left: &[Datum], right: &[Datum], count: usize) -> Ordering {
         for item in self.items.iter().take(count) {
             let order = compare_item(&left[item.column], &right[item.column], item);

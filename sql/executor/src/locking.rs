@@ -17,19 +17,20 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::environment::Environment;
 
-/// The result of locking rows that were read at the statement's snapshot.
+/// The result of trying to lock rows that were read at the statement's snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locked {
     Current,
     /// The lock was not taken: another transaction holds it, and the statement says NOWAIT or SKIP
     /// LOCKED.
     Busy,
-    /// A row has changed since the snapshot. The statement should only lock its remaining rows and
-    /// then fail with [`outdated`], after which it is retried at a later snapshot.
+    /// One of the rows has changed since the snapshot. The statement should change no more rows,
+    /// but lock the remaining ones and then fail with [`outdated`]. It is then retried at a later
+    /// snapshot.
     Outdated,
 }
 
-/// The statement's action if a unique key already exists.
+/// What the statement does if a unique key that it inserts already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDuplicate {
     Fail,
@@ -40,7 +41,8 @@ pub trait Locks {
     fn locks_writes(&self) -> bool;
 
     /// Whether `get_latest` and `scan_latest` can see commits after the snapshot, as under READ
-    /// COMMITTED. If they cannot, locking a key that has changed since the snapshot is an error.
+    /// COMMITTED. If this is `false`, locking a key that has changed since the snapshot is an
+    /// error.
     fn reads_latest(&self) -> bool;
 
     /// Locks rows that were read at the statement's snapshot, in order.
@@ -54,9 +56,9 @@ pub trait Locks {
     /// transaction holds the row lock.
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
-    /// Records that an index entry of a locked row was just read with `get_latest`. The entry's
-    /// conflict check then covers the commits since that read, instead of those since the start of
-    /// the statement.
+    /// Records that the index entry `key`, which belongs to a locked row, was just read with
+    /// `get_latest`. At COMMIT, the entry then conflicts only with commits after that read, instead
+    /// of with all commits since the start of the statement.
     fn note_entry_read(&self, key: &Bytes);
 
     /// Under READ COMMITTED, makes `get_latest` and `scan_latest` see all commits so far. Returns
@@ -80,14 +82,14 @@ pub trait Locks {
     /// statement's filter in the first execution.
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
 
-    /// Records that an update changed a row's key to `key`. If another transaction's statement
-    /// matched the row under its old key and is retried under READ COMMITTED, the retry then still
-    /// considers the row under the new key.
+    /// Records that an update changed a row's key to `key`. Another transaction's statement may
+    /// have matched the row under its old key. If READ COMMITTED retries that statement, this
+    /// record lets the retry consider the row under its new key.
     fn note_new_key(&self, key: &Bytes);
 
     /// Signals that [`Locks::is_candidate`] has been called for every row that satisfies the
-    /// statement's filter. Without this call, a retry of the statement considers all rows instead
-    /// of only those.
+    /// statement's filter. If READ COMMITTED then retries the statement, the retry considers only
+    /// those rows. Without this call, it considers all rows.
     fn end_candidates(&self);
 
     /// Whether the statement will be retried, and its current execution must still record which
@@ -110,7 +112,8 @@ pub fn lock_relation(env: &dyn Environment, relation: &Relation, mode: Mode) -> 
     for_writes(env).map_or(Ok(()), |locks| locks.lock_relation(relation, mode))
 }
 
-/// Calls [`Locks::note_new_key`], both in locking mode and in optimistic transactions.
+/// Reports that an update changed a row's key to `key`, by calling [`Locks::note_new_key`]. This is
+/// done both in locking mode and in optimistic transactions.
 pub fn note_new_key(env: &dyn Environment, key: &Bytes) {
     if let Some(locks) = env.locks() {
         locks.note_new_key(key);

@@ -15,14 +15,15 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 /// progress.
 pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 
-/// An operator spills above this size while the node is short of memory.
+/// While the server is short of memory, an operator spills to disk as soon as it uses more than
+/// this many bytes.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
 
 /// An operator spills above this size even if memory is free. The size is unlimited unless the test
 /// setting `QUORATE_TINY_THRESHOLDS` lowers it.
 const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 
-/// The bytes held by one statement.
+/// Tracks the memory that one statement uses, against its budget.
 #[derive(Debug)]
 pub struct MemoryAccount {
     used: AtomicUsize,
@@ -57,7 +58,8 @@ impl MemoryAccount {
     }
 }
 
-/// The memory of one operator, released on drop.
+/// The memory that one operator has charged to its statement's budget. It is released when this
+/// value is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     account: Arc<MemoryAccount>,
@@ -75,7 +77,8 @@ impl Reservation {
         self.account.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Reserves more memory, and fails with 53200 if that exceeds the statement's budget.
+    /// Reserves more memory. Fails with SQLSTATE 53200 (out of memory) if that exceeds the
+    /// statement's budget.
     pub fn require(&mut self, bytes: usize) -> SqlResult<()> {
         self.grow(bytes);
         if self.is_over_budget() { Err(out_of_memory(self.account.budget)) } else { Ok(()) }
@@ -85,13 +88,15 @@ impl Reservation {
         self.bytes
     }
 
-    /// Whether the statement is above its budget, or the node is short of memory.
+    /// Whether this operator should spill to disk, because the statement is above its memory budget
+    /// or the server is short of memory.
     pub fn should_spill(&self) -> bool {
         self.lacks_memory() || self.is_forced_to_spill()
     }
 
-    /// Whether this operator exceeds `OPERATOR_BYTES` and must therefore spill. This happens only
-    /// under the test setting `QUORATE_TINY_THRESHOLDS`. Each forced spill raises the limit.
+    /// Whether this operator must spill because it exceeds the per-operator memory limit
+    /// `OPERATOR_BYTES`. Only tests reach that limit, by setting `QUORATE_TINY_THRESHOLDS`. Each
+    /// forced spill raises the limit.
     pub fn is_forced_to_spill(&self) -> bool {
         let is_forced = self.bytes > self.account.operator_bytes();
         if is_forced {

@@ -97,7 +97,8 @@ impl<'a> Modification<'a> {
         self.buffer.push(self.context, values)
     }
 
-    /// Appends the system columns of the row with this key, if one of the expressions reads them.
+    /// Appends the row's system columns, such as `xmin`, to `row` if one of `expressions` reads
+    /// them. `key` is the row's storage key.
     fn add_system_columns<'e>(
         &self,
         expressions: impl IntoIterator<Item = &'e Expr>,
@@ -120,8 +121,9 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    /// As in PostgreSQL, a constant that does not fit its column's type is an error even if no row
-    /// is written, and the error precedes any `nextval` call of a default.
+    /// Evaluates the built-in casts of constants in `values` in advance. As in PostgreSQL, a
+    /// constant that does not fit its column's type is an error even if no row is written, and the
+    /// error comes before any column default calls `nextval`.
     fn check_constants<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> SqlResult<()> {
         for mut value in values {
             loop {
@@ -163,7 +165,8 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    /// Enforces the row-level security policies for one kind of row.
+    /// Fails unless `row` satisfies those row-level security `checks` that apply to its `kind`,
+    /// such as inserted or updated rows.
     fn check_policies(
         &self,
         checks: &[PolicyCheck],
@@ -566,8 +569,9 @@ impl<'a> Modification<'a> {
     }
 }
 
-/// Returns each event of a MERGE once, in the order of the statement triggers, with the columns
-/// that any UPDATE action sets.
+/// Returns the trigger events (INSERT, UPDATE, DELETE) that a MERGE can cause, in the order in
+/// which their statement triggers fire. The UPDATE event comes with the columns that any UPDATE
+/// action assigns.
 fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
     let (mut insert, mut update, mut delete) = (None, None, None);
     for action in &merge.actions {

@@ -34,7 +34,7 @@ use crate::operators::window::WindowState;
 
 pub type Batch = Vec<Row>;
 
-/// Rows in a full batch.
+/// The number of rows in a full batch, the unit in which operators pass rows to each other.
 pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
 
 /// Chooses an operator's batch sizes. Batches are full by default. If few rows are expected, they
@@ -247,8 +247,8 @@ impl Node {
         }
     }
 
-    /// Hints, before the first batch, that only `rows` rows may be needed. The hint lasts until a
-    /// rescan.
+    /// Tells this plan node, before its first batch, that the consumer may need only `rows` rows.
+    /// The hint lasts until the node is restarted by a rescan.
     pub(crate) fn expect_rows(&mut self, plan: &Plan, rows: usize) {
         limits::check();
         match (&mut self.state, &plan.operator) {
@@ -288,13 +288,13 @@ impl Node {
                 // may be skipped.
                 state.input().expect_rows(input, rows.saturating_add(3))
             }
-            // Other operators ignore the hint.
+            // Other operators have no use for the expected number of rows.
             _ => {}
         }
     }
 
-    /// Pushes a hash join's key filter down towards a scan, before the first batch. The node may
-    /// then omit rows that fail the filter.
+    /// Pushes a hash join's Bloom filter of keys down towards a scan, before the first batch. This
+    /// plan node may then omit rows that fail the filter.
     pub(crate) fn push_key_filter(&mut self, plan: &Plan, filter: KeyFilter) {
         limits::check();
         match (&mut self.state, &plan.operator) {
@@ -335,7 +335,8 @@ impl Node {
         }
     }
 
-    /// Takes the partial groups that helper threads have produced in place of rows.
+    /// Returns and clears the partially aggregated groups that the helper threads of a parallel
+    /// scan have produced in place of rows.
     pub(crate) fn partial_groups(&mut self, plan: &Plan, context: &Context) -> Vec<PartialGroup> {
         let State::Scan(state) = &mut self.state else { return Vec::new() };
         let (groups, rows) = state.partial_groups();
@@ -346,8 +347,8 @@ impl Node {
         groups
     }
 
-    /// Restarts the node. If `changed`, execution parameters may differ, so cached rows must be
-    /// discarded.
+    /// Restarts the plan node from its first row. `changed` says that parameters, such as the outer
+    /// values of a correlated subquery, may have new values, so cached rows must be discarded.
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
         limits::check();
         self.started = false;

@@ -1,4 +1,4 @@
-//! The operators of plans, one topic per file.
+//! The executor's operators, such as scans, joins, sorts and aggregation, each in its own file.
 
 pub mod aggregate;
 pub mod aggregate_call;

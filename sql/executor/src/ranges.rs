@@ -73,7 +73,7 @@ pub fn scan_ranges(
             Datum::Bytea(key) if key.starts_with(&codec.row_prefix()) => {
                 Some(KeyRange::Point(Bytes::copy_from_slice(key)))
             }
-            // Skip a value that is NULL or is the key of a row in another table or partition.
+            // Skip a requested row key that is NULL or belongs to another table or partition.
             _ => None,
         });
         return Ok(disjoint(points.collect()));
@@ -86,7 +86,7 @@ pub fn scan_ranges(
     Ok(ranges)
 }
 
-/// The keys of an index that any of the conditions selects, ascending.
+/// Returns the sorted key ranges of `index` that satisfy at least one of `conditions`.
 pub fn index_ranges(
     conditions: &[IndexRange],
     codec: &RowCodec,
@@ -101,8 +101,9 @@ pub fn index_ranges(
     Ok(if ranges.len() > 1 { disjoint(ranges) } else { ranges })
 }
 
-/// For a skip scan, extends each prefix with every distinct value that follows it in the index;
-/// `None` if there are too many.
+/// Supports a skip scan, in which the query has no condition on a leading index column. Extends
+/// each key prefix with every distinct value that the index holds for that `column`. Returns `None`
+/// if there are too many values.
 fn with_each_value(
     prefixes: &[Vec<u8>],
     column: &KeyColumn,
@@ -258,7 +259,8 @@ fn index_range(
 
 type BoundValue = (Datum, bool);
 
-/// The values of both bounds; `None` if one is NULL, which no value satisfies.
+/// Evaluates the lower and upper bound of an index range. Returns `None` if a bound is NULL,
+/// because the range is then empty.
 fn bounds(
     range: &IndexRange,
     row: &[Datum],
@@ -286,8 +288,8 @@ fn first_key(prefix: &[u8], bound: Option<&BoundValue>, column: &KeyColumn) -> S
     Ok(match bound {
         Some((value, true)) => with_value(prefix, value, column)?.into(),
         Some((value, false)) => after(&with_value(prefix, value, column)?),
-        // This end of the range has no bound, but the other end has one, which NULL cannot satisfy.
-        // So start after the NULLs.
+        // The condition has no bound at this end of the range, but its bound at the other end
+        // excludes NULL. NULLs sort first in this column, so start after them.
         None if column.nulls_first => after(&with_value(prefix, &Datum::Null, column)?),
         None => Bytes::copy_from_slice(prefix),
     })

@@ -38,7 +38,8 @@ const TERMINATOR_BYTES: usize = 2;
 pub const MAXIMUM_KEY_BYTES: usize = 2_704;
 pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
 pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
-/// The size of the per-thread codec cache, which saves prepared statements from rebuilding codecs.
+/// The number of row codecs that each thread caches, so that a prepared statement need not rebuild
+/// its codecs on every execution.
 const CACHED_CODECS: Threshold = Threshold::new(32, 1..=4);
 
 /// The key and value encoding of one index's entries.
@@ -54,13 +55,14 @@ pub struct IndexCodec {
     pub unique: bool,
     pub nulls_not_distinct: bool,
     pub primary: bool,
-    /// The operator class that extracts each column's entries; empty if the index is not inverted.
+    /// For an inverted (`gin`) index, the operator class of each column, which extracts the items
+    /// to index from a value. Empty for other indexes.
     pub inverted: Vec<InvertedClass>,
     /// The distance function of an approximate vector index. See [`crate::vector_lists`].
     pub vector: Option<VectorClass>,
 }
 
-/// An index entry as it is written.
+/// The encoded key and value of one index entry, ready to be written to storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
     pub key: Bytes,
@@ -139,7 +141,7 @@ impl RowCodec {
         &self.indexes
     }
 
-    /// The primary key's layout.
+    /// Returns the codec of the primary key, or `None` if the table has no primary key.
     pub fn primary(&self) -> Option<&IndexCodec> {
         self.primary.and_then(|position| self.indexes.get(position))
     }
@@ -171,7 +173,7 @@ impl RowCodec {
         Ok(bytes.into())
     }
 
-    /// The row key of given primary key values.
+    /// Encodes the storage key of the row that has these primary key values.
     pub fn row_key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
         let primary = self.primary().ok_or_else(|| internal("the table has no primary key"))?;
         let mut bytes = Vec::with_capacity(32);
@@ -182,7 +184,8 @@ impl RowCodec {
         Ok(bytes.into())
     }
 
-    /// A row key from the suffix that an index entry holds.
+    /// Builds a full row key by putting the table's key prefix before `suffix`. Index entries store
+    /// row keys without that prefix.
     pub fn row_key_from_suffix(&self, suffix: &[u8]) -> Bytes {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + suffix.len());
         bytes.extend_from_slice(&self.row_prefix());
@@ -195,7 +198,8 @@ impl RowCodec {
         self.encode(row).map(Bytes::from)
     }
 
-    /// As [`RowCodec::row_value`], with the version stamp that `xmin` reports.
+    /// Encodes a row like [`RowCodec::row_value`], and appends `stamp`, the value that the system
+    /// column `xmin` reports for this row version.
     pub fn stamped_value(&self, row: &[Datum], stamp: u32) -> SqlResult<Bytes> {
         let mut bytes = self.encode(row)?;
         bytes.reserve_exact(size_of::<u32>());
@@ -270,8 +274,8 @@ impl RowCodec {
             .collect()
     }
 
-    /// Returns all entries of a row in a secondary index, sorted by key. `lists` supplies the
-    /// centres of a vector index.
+    /// Returns all entries of a row in a secondary index, sorted by key. For a vector index,
+    /// `lists` is called to get the index's cluster centres.
     pub fn index_entries(
         &self,
         position: usize,
@@ -314,8 +318,8 @@ impl RowCodec {
         Ok(entries)
     }
 
-    /// The entry of a row in a secondary index that is not inverted, given the values of the
-    /// index's columns.
+    /// Encodes a row's single entry in a secondary index. `values` are the values of the index's
+    /// columns. Not for inverted indexes, in which a row can have many entries.
     pub fn index_entry(
         &self,
         position: usize,
@@ -395,8 +399,8 @@ impl RowCodec {
 }
 
 impl IndexCodec {
-    /// Whether no other row may have an entry with these values: the index is unique, and no NULL
-    /// exempts the entry.
+    /// Whether an index entry with these values must be unique. This is so in a unique index,
+    /// unless a value is NULL and the index treats NULLs as distinct.
     pub fn is_exclusive(&self, values: &[Datum]) -> bool {
         self.unique && (self.nulls_not_distinct || !values.iter().any(Datum::is_null))
     }
@@ -445,7 +449,8 @@ pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Encodes the common key prefix of all inverted entries that start with `beginning`.
+/// Encodes the key prefix that is shared by all entries of an inverted index whose indexed item
+/// starts with `beginning`.
 pub fn entry_prefix_bytes(column: usize, beginning: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = entry_bytes(column, beginning)?;
     bytes.truncate(bytes.len() - TERMINATOR_BYTES);
@@ -460,7 +465,7 @@ fn nth_column(mut bytes: &[u8], columns: &[KeyColumn], place: usize) -> SqlResul
     Ok(value)
 }
 
-/// The row key without its prefix.
+/// Returns the row key without its leading table prefix. Index entries refer to rows in this form.
 pub fn suffix_of(row_key: &[u8]) -> SqlResult<&[u8]> {
     row_key.get(PREFIX_BYTES..).ok_or_else(|| internal("a row key is shorter than its prefix"))
 }
@@ -513,7 +518,8 @@ fn range_value_bytes(range: &types::range::Range) -> usize {
     1 + bounds.map(value_bytes).sum::<usize>()
 }
 
-/// The size of a value as it counts against the documented limits.
+/// The size of a value in bytes, as it is counted against the size limits for values, keys and
+/// rows.
 fn value_bytes(value: &Datum) -> usize {
     limits::check();
     match value {

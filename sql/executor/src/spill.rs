@@ -1,6 +1,7 @@
 //! Rows on disk: spill files, hash partitions, and buffers that overflow into a file.
 //!
-//! Each row is one record of a [`Run`]: `column count (2 bytes) ‖ datums`.
+//! A temporary file is a [`Run`], with one record per row: a 2-byte column count, followed by the
+//! values.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,15 +17,16 @@ use crate::counted::Reads;
 use crate::memory::{Reservation, row_bytes};
 
 const BLOCK_BYTES: Threshold = Threshold::new(64 * 1024, 16..=1_024);
-/// The number of files into which a hash operator splits its input.
+/// The number of partition files into which a hash join or hash aggregation splits its input when
+/// it spills to disk.
 pub const PARTITIONS: usize = 16;
-/// The maximum number of times that a partition is split again.
+/// The maximum number of times that a hash operator repartitions rows that it has spilled to disk.
 pub const MAXIMUM_PARTITION_DEPTH: u32 = 8;
 
 /// Appends rows to a new temporary file, which counts against `temp_file_limit`.
 pub struct SpillWriter {
     writer: RunWriter,
-    /// The counters of the plan node, under EXPLAIN ANALYZE.
+    /// Under EXPLAIN ANALYZE, the plan node's I/O counters, to which the bytes written are added.
     reads: Option<Arc<Reads>>,
 }
 
@@ -109,8 +111,9 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// `depth` selects the bits of the hash, so that each level of partitioning uses different
-    /// ones.
+    /// Creates an empty set of partitions. `depth` is the number of times that the rows have
+    /// already been partitioned. It selects the bits of the hash to use, so that each level uses
+    /// different bits.
     pub fn new(depth: u32) -> Partitions {
         Partitions { writers: (0..PARTITIONS).map(|_| None).collect(), depth }
     }

@@ -18,8 +18,8 @@ use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::node::BATCH_ROWS;
 
-/// The number of times that one statement searches a table for specific `ctid` values. The next
-/// search caches the `ctid` of every row instead.
+/// One statement searches a table for specific `ctid` values at most this many times. After that,
+/// it caches the `ctid` of every row instead.
 const SELECTIVE_SEARCHES: usize = 3;
 
 /// A per-statement cache for one table, which maps `ctid` values to the keys of the rows that have

@@ -31,9 +31,11 @@ const CENTRE: u8 = 0;
 const ENTRY: u8 = 1;
 /// The maximum number of k-means iterations. The centres move little after that.
 const ROUNDS: usize = 10;
-/// The number of rows to sample for training, per list of the vector index.
+/// The number of rows to sample, per cluster, when the cluster centres of a vector index are
+/// computed.
 pub const SAMPLE_PER_LIST: usize = 30;
-/// The maximum row count and total size of the sample from which a vector index trains its centres.
+/// The maximum row count and total size of the sample from which a vector index's cluster centres
+/// are computed.
 pub const SAMPLE_ROWS_MAX: usize = 20_000;
 pub const SAMPLE_BYTES_MAX: usize = 64 << 20;
 const READ_ROWS: usize = 256;
@@ -44,28 +46,31 @@ const READ_ROWS: usize = 256;
 pub struct Lists {
     class: VectorClass,
     dimensions: usize,
-    /// The centre vectors of all lists, concatenated. Each is in the form that
+    /// The centres of all clusters, concatenated. Each is a vector in the form that
     /// [`VectorClass::prepared`] returns.
     centres: Vec<f32>,
 }
 
 impl Lists {
-    /// The lists of an untrained index: there are no centres, so all entries are in list 0.
+    /// Creates the state of a vector index that is not yet trained. It has no cluster centres, so
+    /// all its entries are in a single list, number 0.
     pub fn one(class: VectorClass) -> Lists {
         Lists { class, dimensions: 0, centres: Vec::new() }
     }
 
-    /// The number of lists in the vector index. An index without centres has one list.
+    /// The number of clusters ("lists") in the vector index. An index without cluster centres has
+    /// one list.
     pub fn count(&self) -> usize {
         self.centres().len().max(1)
     }
 
-    /// Whether the index has no cluster centres. All its entries are then written to list 0.
+    /// Whether the vector index has no cluster centres yet. All its entries are then written to a
+    /// single list, number 0.
     pub fn is_untrained(&self) -> bool {
         self.centres.is_empty()
     }
 
-    /// The memory that the centres occupy.
+    /// The number of bytes that the vector index's cluster centres occupy in memory.
     pub fn bytes(&self) -> usize {
         self.centres.len() * size_of::<f32>()
     }
@@ -74,8 +79,8 @@ impl Lists {
         self.centres.chunks_exact(self.dimensions.max(1))
     }
 
-    /// Returns the number of the index list that stores `vector`, which is the list with the
-    /// nearest centre. Returns `None` if the vector gets no index entry.
+    /// Returns the number of the cluster ("list") of the vector index that stores `vector`, which
+    /// is the one with the nearest centre. Returns `None` if the vector gets no index entry.
     pub fn list_of(&self, vector: &[f32]) -> Option<u32> {
         let prepared = self.class.prepared(vector)?;
         if prepared.len() != self.dimensions {
@@ -85,8 +90,8 @@ impl Lists {
             .map(|found| found.0 as u32)
     }
 
-    /// The numbers of all index lists, ordered by the distance of their centres from `vector`,
-    /// nearest first.
+    /// Returns the numbers of all clusters ("lists") of the vector index, ordered by the distance
+    /// of their centres from `vector`, nearest first.
     pub fn by_distance(&self, vector: &[f32]) -> Vec<u32> {
         let prepared = self.class.prepared(vector).unwrap_or_else(|| vector.to_vec());
         if prepared.len() != self.dimensions {
@@ -98,8 +103,9 @@ impl Lists {
         lists.into_iter().map(|(_, list)| list).collect()
     }
 
-    /// Trains centres on a sample. The result is deterministic for a given sample and seed. `check`
-    /// is called periodically and can cancel training with an error.
+    /// Computes the cluster centres of a vector index from a sample of vectors. The result is
+    /// deterministic for a given sample and seed. `check` is called periodically, and can cancel
+    /// the computation by returning an error.
     pub fn train(
         class: VectorClass,
         sample: &[Vec<f32>],
@@ -130,7 +136,7 @@ impl Lists {
             }
             let before = centres.clone();
             for ((centre, sum), size) in centres.iter_mut().zip(&sums).zip(&sizes) {
-                // The centre of an empty cluster stays in place.
+                // If no sample vector is nearest to this centre, leave the centre where it is.
                 if *size == 0 {
                     continue;
                 }
@@ -146,7 +152,8 @@ impl Lists {
         Ok(Lists { class, dimensions, centres: centres.concat() })
     }
 
-    /// Encodes the centres as key-value pairs for storage. `index` is the index's key prefix.
+    /// Encodes the cluster centres of a vector index as key-value pairs for storage. `index` is the
+    /// index's key prefix.
     pub fn rows(&self, index: &[u8]) -> Vec<(Bytes, Bytes)> {
         let value = |centre: &[f32]| -> Bytes {
             centre.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>().into()
@@ -157,7 +164,7 @@ impl Lists {
             .collect()
     }
 
-    /// Reads the centres of the index with this prefix.
+    /// Reads the cluster centres of the vector index whose key prefix is `index`.
     pub fn read(
         class: VectorClass,
         index: &[u8],
@@ -199,7 +206,8 @@ impl Lists {
     }
 }
 
-/// The key prefix of the entries in one list of a vector index.
+/// Returns the key prefix of the entries in cluster number `list` of a vector index. `index` is the
+/// index's key prefix.
 pub fn list_prefix(index: &[u8], list: u32) -> Bytes {
     key(index, ENTRY, list)
 }
@@ -258,7 +266,8 @@ fn first_centres(
         check()?;
         let total: f64 = distances.iter().sum();
         if total <= 0.0 || !total.is_finite() {
-            // The sample has fewer distinct vectors than the requested number of centres.
+            // Stop early, because the sample has fewer distinct vectors than the requested number
+            // of cluster centres.
             break;
         }
         let mut left = random.unit() * total;

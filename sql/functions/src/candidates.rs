@@ -64,7 +64,8 @@ pub fn select(
             return kept.pop();
         }
     }
-    // If all known arguments have the same type, assume that the unknown ones have it too.
+    // Last resort: if all arguments with a known type have the same type, assume that the untyped
+    // literals have that type too.
     let first = bases[*known.first()?];
     if known.iter().any(|&position| bases[position] != first) {
         return None;

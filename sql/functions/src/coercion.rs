@@ -33,8 +33,9 @@ pub enum CastPath {
         element: Box<CastPath>,
         target_element: Oid,
     },
-    /// Applies `base`, then checks the domain's constraints. Used for array elements, which the
-    /// caller does not check.
+    /// Applies the cast `base`, then checks the domain's constraints. This is used for the elements
+    /// of an array of a domain, because the caller of the cast does not check the constraints of
+    /// elements.
     Domain {
         base: Box<CastPath>,
         domain: Oid,

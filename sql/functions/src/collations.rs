@@ -47,7 +47,8 @@ pub const VERSION: &str = "icu4x 2.4";
 /// An ICU call cannot be cancelled, so its input is limited to this length.
 const MAXIMUM_BYTES: usize = 4 << 20;
 
-/// One locale per line, in the order in which PostgreSQL's initdb numbers them.
+/// The locales of the built-in ICU collations, one per line, in the order in which PostgreSQL's
+/// initdb assigns their OIDs.
 const LOCALES: &str = include_str!("collation_locales.txt");
 
 /// A built-in ICU collation.
@@ -243,7 +244,8 @@ const fn extreme(oid: Oid, name: &'static str, body: &'static AggregateDef) -> F
 // The functions below are internal: queries cannot call them by name. Their OIDs are used neither
 // by PostgreSQL nor by the built-in functions in `tables`.
 
-/// Returns the sort key for (string, locale).
+/// An internal function that takes a string and a locale, and returns the string's collation sort
+/// key.
 pub static KEY: FunctionDef = internal(
     9_990,
     "collation_key",
@@ -251,10 +253,10 @@ pub static KEY: FunctionDef = internal(
     oid::BYTEA,
     FunctionBody::Scalar(key),
 );
-/// Extracts the string from a sort key.
+/// An internal function that extracts the original string from a collation sort key.
 pub static VALUE: FunctionDef =
     internal(9_991, "collation_value", &[oid::BYTEA], oid::TEXT, FunctionBody::Scalar(value));
-/// `lower` and `upper` of (string, locale).
+/// Internal variants of `lower` and `upper` that take a locale as their second argument.
 pub static LOWER: FunctionDef =
     internal(9_994, "lower", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(lower));
 pub static UPPER: FunctionDef =
@@ -274,7 +276,7 @@ pub static TSQUERY_KEY: FunctionDef = internal(
     oid::BYTEA,
     FunctionBody::Scalar(crate::bodies::text_search::tsquery_key),
 );
-/// The `min` and `max` aggregates over sort keys.
+/// Internal `min` and `max` aggregates whose inputs are collation sort keys instead of strings.
 pub static MINIMUM: FunctionDef = extreme(9_992, "min", &aggregates::MINIMUM);
 pub static MAXIMUM: FunctionDef = extreme(9_993, "max", &aggregates::MAXIMUM);
 

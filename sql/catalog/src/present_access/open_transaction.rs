@@ -26,8 +26,9 @@ use crate::snapshot::{Catalog, DescriptorChange};
 const ALL_ROLES: Oid = 0;
 
 impl Catalog {
-    /// Like [`Catalog::with_changes`], for changes that only this session sees. A later
-    /// [`Catalog::with_access_changes`] preserves these changes.
+    /// Like [`Catalog::with_changes`], returns a catalog with `changes` applied, but for changes
+    /// that only this session sees. They are preserved when [`Catalog::with_access_changes`] later
+    /// merges in other transactions' privilege changes.
     pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = self.with_changes(changes);
         catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
@@ -66,16 +67,17 @@ struct Merge<'c> {
     changes: Vec<DescriptorChange>,
 }
 
-/// Three-way merge of one value: sets `own` to the newly committed value `now`, unless the
-/// transaction has changed it from `base`.
+/// Three-way merge of one value. `own` is the transaction's version, `base` the common ancestor and
+/// `now` the newly committed version. Sets `own` to `now` unless the transaction has changed the
+/// value.
 fn follow<T: Clone + PartialEq>(own: &mut T, base: &T, now: &T) {
     if *own == *base {
         own.clone_from(now);
     }
 }
 
-/// Three-way merge of a list: applies to `own` the additions and removals that lead from `base` to
-/// `now`.
+/// Three-way merge of a list: applies to the transaction's version, `own`, the additions and
+/// removals between the common ancestor `base` and the newly committed version `now`.
 fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
     own.retain(|item| now.contains(item) || !base.contains(item));
     for item in now {
@@ -85,7 +87,7 @@ fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
     }
 }
 
-/// Splits grants into one for each privilege.
+/// Splits each grant into separate grants that hold one privilege each.
 fn single_grants(grants: &[Grant]) -> Vec<Grant> {
     let single = |grant: &Grant, privilege: char| Grant {
         privileges: privilege.to_string(),
@@ -100,9 +102,9 @@ fn single_grants(grants: &[Grant]) -> Vec<Grant> {
     singles
 }
 
-/// Returns the `(own, base, now)` versions of an object for a three-way merge. Returns `None` if a
-/// version is missing, or if `base` and `now` are the same `Arc`, so that there is nothing to
-/// merge.
+/// Returns three versions of an object for a three-way merge: the transaction's (`own`), the common
+/// ancestor (`base`) and the newly committed one (`now`). Returns `None` if a version is missing,
+/// or if `base` and `now` are the same `Arc`, so that there is nothing to merge.
 fn versions<'c, T: Clone>(
     base: &'c Arc<T>,
     now: Option<&'c Arc<T>>,
@@ -178,8 +180,9 @@ impl Merge<'_> {
         }
     }
 
-    /// Three-way merge of an object's grants, with the result written to `stored`. The three lists
-    /// must be the effective grants, that is, the defaults if the object has no ACL.
+    /// Three-way merge of an object's grants, with the result written to `stored`. `own` is the
+    /// transaction's version, `base` the common ancestor and `now` the newly committed version. If
+    /// a version has no ACL, its list must hold the default grants.
     fn grants(&mut self, stored: &mut Option<Vec<Grant>>, [own, base, now]: [Vec<Grant>; 3]) {
         if base == now {
             return;

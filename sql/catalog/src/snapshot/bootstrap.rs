@@ -6,7 +6,8 @@ use super::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE};
 use crate::databases::DATABASE_OWNER;
 use crate::descriptor::{Database, Descriptor, Role};
 
-/// PostgreSQL's roles that carry privileges and are granted to others; none can log in.
+/// PostgreSQL's predefined roles. They cannot log in, and exist so that their privileges can be
+/// granted to other roles.
 const PREDEFINED_ROLES: &[(Oid, &str)] = &[
     (DATABASE_OWNER, "pg_database_owner"),
     (6_181, "pg_read_all_data"),

@@ -1,4 +1,5 @@
-//! The stored form of a descriptor: its key, its name keys and its bytes.
+//! How a descriptor is stored: the key of its row, the keys for its names, and the encoding of its
+//! value.
 
 use bytes::Bytes;
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
@@ -49,8 +50,8 @@ impl Descriptor {
                 oid::to_stored(cast.source),
                 &oid::to_stored(cast.target).to_string(),
             )],
-            // The key holds only the table's OID, so that a table has at most one row security
-            // descriptor.
+            // Use only the table's OID as the name key, so that a table can have at most one row
+            // security descriptor.
             Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
             Descriptor::Routine(routine) => {
                 let mut name = routine.name.clone();
@@ -108,8 +109,8 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
     [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
-/// The storage key of a descriptor that is shared by all databases or belongs to the database
-/// `postgres`; see [`crate::databases`].
+/// Returns the storage key of a descriptor. It applies to objects that all databases share, such as
+/// roles, and to objects of the database `postgres`. See [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {
     let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
     key.push(crate::databases::OF_CLUSTER);

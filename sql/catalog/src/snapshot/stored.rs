@@ -25,8 +25,8 @@ use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 pub(super) struct Gaps {
     newer: BTreeSet<Oid>,
     unreadable: BTreeSet<Oid>,
-    /// Maps the name key of each unavailable object to the OID of the undecodable descriptor that
-    /// makes it unavailable.
+    /// The names of the objects that cannot be used because a descriptor could not be decoded. Maps
+    /// the storage key of each name to the OID of that descriptor.
     names: HashMap<Bytes, Oid>,
 }
 
@@ -42,8 +42,8 @@ fn newer(oid: Oid) -> SqlError {
         .hint("Upgrade this node to change or copy it.")
 }
 
-/// Reads the OID in the last four bytes of a descriptor's key, or of the value stored under a name
-/// key.
+/// Reads the OID in the last four bytes of `bytes`, which is either a descriptor's key or the value
+/// of an entry in the system table of names.
 fn trailing_oid(bytes: &[u8]) -> Oid {
     bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
 }
@@ -90,9 +90,10 @@ impl Catalog {
                         descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // An undecodable row among the shared descriptors is either an object of the
-                    // database `postgres`, which does not matter here, or a role or database. In
-                    // the second case its name must stay reserved.
+                    // This row could not be decoded. Its key range holds both the objects of the
+                    // database `postgres`, which do not matter to this catalog, and the roles and
+                    // databases of the cluster. If the row is a role or a database, keep its name
+                    // reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {
@@ -151,7 +152,8 @@ impl Catalog {
                 .then(|| (is_own || descriptor.is_shared()).then_some(descriptor))
         };
         let mut catalog = Catalog { version, ..self.clone() };
-        // Names may move from one object to another, so all removals come first.
+        // Apply all removals before the additions, because a name may have moved from one object to
+        // another.
         for row in removed {
             decode(row)?.into_iter().for_each(|descriptor| catalog.remove(descriptor.oid()));
         }
@@ -199,8 +201,8 @@ impl Catalog {
         error.or_else(|| self.gaps.newer.first().map(|oid| newer(*oid))).map_or(Ok(()), Err)
     }
 
-    /// The first relation with this name in `schemas`. A relation that is unavailable because of an
-    /// unreadable descriptor is an error.
+    /// Returns the first relation with this name in `schemas`. Fails if that relation cannot be
+    /// used because its descriptor, or one that it depends on, could not be decoded.
     pub fn find_relation(&self, schemas: &[Oid], name: &str) -> SqlResult<Option<Arc<Relation>>> {
         for schema in schemas {
             if let Some(found) = self.relation_by_name(*schema, name) {
@@ -216,8 +218,8 @@ impl Catalog {
         Ok(None)
     }
 
-    /// Fails if storing `after` as object `oid`, or removing it, could lose something that this
-    /// binary cannot read.
+    /// Fails if replacing the descriptor of `oid` with `after`, or removing it if `after` is
+    /// `None`, could lose catalog data that this binary cannot decode.
     pub fn check_writable(&self, oid: Oid, after: Option<&Descriptor>) -> SqlResult<()> {
         if self.gaps.newer.contains(&oid) {
             return Err(newer(oid));

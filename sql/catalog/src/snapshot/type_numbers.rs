@@ -1,4 +1,5 @@
-//! Converts descriptors between the type OIDs that clients see and the numbers in [`STORED_AS`].
+//! Converts the type OIDs in descriptors between the values that clients see and the values that
+//! are stored. [`STORED_AS`] lists the types for which the two differ.
 
 use types::oid::STORED_AS;
 
@@ -11,8 +12,8 @@ use crate::renumber::renumbered;
 /// form, contains none of these numbers.
 pub(super) fn swapped(descriptor: &Descriptor, encoded: &[u8]) -> Option<Descriptor> {
     let swaps = || STORED_AS.into_iter().flat_map(|(oid, stored)| [(oid, stored), (stored, oid)]);
-    // Search the encoded bytes first, to avoid renumbering most descriptors. Postcard encodes each
-    // of the type OIDs to swap as a two-byte varint.
+    // Most descriptors contain none of the type OIDs that need converting, so first search the
+    // encoded bytes for them. Postcard encodes each of these OIDs as a two-byte varint.
     let is_swapped = |pair: &[u8]| {
         pair[0] > 0x7F && swaps().any(|(oid, _)| pair == [oid as u8 | 0x80, (oid >> 7) as u8])
     };
@@ -25,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn citext_is_stored_under_first_release_oid() {
+    fn descriptor_stores_citext_under_its_legacy_oid() {
         let with_type = |type_oid| {
             let mut relation = crate::system_relations().swap_remove(0);
             relation.columns[0].type_oid = type_oid;

@@ -52,7 +52,8 @@ impl EffectLog {
         self.notices.push(message.severity(severity));
     }
 
-    /// Records a table that the statement names. Such tables are locked first, in this order.
+    /// Records a table that the statement names. These tables are locked before other objects, in
+    /// the order in which they were recorded.
     pub fn record_named_table(&mut self, table: Oid) {
         self.named_tables.push(table);
     }
@@ -71,8 +72,9 @@ impl EffectLog {
         });
     }
 
-    /// Makes the statement conflict as a writer of the relation does: with concurrent changes of
-    /// the relation's definition, but not with other writers.
+    /// Records that the statement relies on the relation's definition. Like a transaction that
+    /// writes rows, it then conflicts with concurrent changes of that definition, but not with
+    /// writers of rows.
     pub fn record_schema_use(&mut self, relation: Oid) {
         let table = TableId(relation);
         if self.schema_uses.iter().all(|earlier| earlier.table() != table) {
@@ -80,8 +82,9 @@ impl EffectLog {
         }
     }
 
-    /// Makes DROP DATABASE conflict with concurrent writers of one of the database's relations.
-    /// Call it once per relation: it does not search for duplicates.
+    /// Makes DROP DATABASE conflict with concurrent writers of `relation`, which belongs to the
+    /// dropped database. Call this only once per relation, because it does not check for an earlier
+    /// record.
     pub fn record_database_table_drop(&mut self, relation: Oid) {
         self.schema_uses.push(SchemaUse::DefinitionAndRows(TableId(relation)));
     }
@@ -122,7 +125,8 @@ impl EffectLog {
         })
     }
 
-    /// Turns the table's scheduled [`RowWork::Rewrite`] into a [`RowWork::RewriteComposites`].
+    /// Changes the table's scheduled [`RowWork::Rewrite`] into a [`RowWork::RewriteComposites`], so
+    /// that the rewrite also converts stored values of composite types whose fields changed.
     pub fn convert_composites_in_rewrite(&mut self, oid: Oid, sources: &FieldSources) {
         for work in &mut self.work {
             if let RowWork::Rewrite { old, table, .. } = work

@@ -66,7 +66,8 @@ impl<'a> DdlContext<'a> {
         self.scope.allocate_oid()
     }
 
-    /// Changes descriptors. New objects get their owner's default privileges.
+    /// Applies descriptor changes to the statement's catalog. A newly created object also gets the
+    /// default privileges of its owner.
     pub fn apply(&mut self, mut changes: Vec<DescriptorChange>) {
         for change in &mut changes {
             if let DescriptorChange::Put(descriptor) = change

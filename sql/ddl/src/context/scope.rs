@@ -29,7 +29,7 @@ pub(super) struct NewSchema {
 }
 
 impl<'a> Scope<'a> {
-    /// The scope of the session's own catalog.
+    /// Creates a scope that resolves names in the session's own catalog.
     pub fn new(environment: &'a dyn DdlEnvironment) -> Scope<'a> {
         Scope::with_catalog(environment, environment.catalog().clone())
     }
@@ -113,7 +113,8 @@ impl<'a> Scope<'a> {
         self.new_schema = schema;
     }
 
-    /// The changed catalog and the recorded references.
+    /// Returns the catalog with the statement's changes, and the OIDs of the objects that the
+    /// statement refers to.
     pub(super) fn into_parts(self) -> (UncommittedCatalog, BTreeSet<Oid>) {
         (self.catalog, self.references.into_inner())
     }

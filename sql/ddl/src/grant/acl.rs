@@ -29,11 +29,11 @@ pub struct AclObject<'a> {
     pub kind: &'a str,
     pub name: &'a str,
     pub owner: Oid,
-    /// For a column, the ACL of its table.
+    /// If the object is a column, the ACL of its table, whose privileges also apply to the column.
     pub inherited: &'a [Grant],
 }
 
-/// A change of one grantor's entries.
+/// One GRANT or REVOKE, to be applied to the ACL entries whose grantor is `grantor`.
 pub struct AclChange<'g> {
     pub grant: &'g ast::Grant,
     pub grantees: &'g [Oid],
@@ -73,8 +73,9 @@ impl AclChange<'_> {
     }
 }
 
-/// Removes from `list` each privilege whose grantor could grant it under the ACL `before` but no
-/// longer can, repeating until nothing changes. Returns whether anything was removed.
+/// Cascades a REVOKE: removes from the ACL `list` each privilege whose grantor could grant it under
+/// the earlier ACL `before` but no longer can. Repeats this until nothing changes, and returns
+/// whether anything was removed.
 fn remove_abandoned(
     list: &mut Vec<Grant>,
     before: &[Grant],
@@ -144,8 +145,8 @@ fn choose_grantor(
         .unwrap_or_default())
 }
 
-/// Grants or revokes as much of `wanted` as the session may, and returns how many privileges that
-/// is.
+/// Applies a GRANT or REVOKE to the ACL `list`, for those privileges in `wanted` that the current
+/// role may grant. Returns the number of these privileges.
 pub(crate) fn change_acl(
     scope: &Scope<'_>,
     grant: &ast::Grant,
@@ -175,8 +176,8 @@ pub(crate) fn change_acl(
     if grant.is_grant {
         return Ok(letters.len());
     }
-    // ACLs written by the first release may contain grants whose grantor has since lost the grant
-    // option. That grantor cannot revoke them, so a REVOKE by the owner removes them.
+    // ACLs written by Quorate's first release may contain grants whose grantor has since lost the
+    // grant option. That grantor cannot revoke them, so a REVOKE by the owner removes them.
     for entry in
         before.iter().filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
     {

@@ -1,4 +1,5 @@
-//! The dependents of an object in a table hierarchy: children, and their inherited copies of the
+//! Finds what DROP must also remove in an inheritance or partition hierarchy: the children of a
+//! dropped table, and the children's inherited copies of a dropped column, constraint or other
 //! object.
 
 use std::collections::BTreeSet;
@@ -10,7 +11,8 @@ use crate::dependents::Object;
 use crate::table::typed;
 use crate::{lookup, partition};
 
-/// The child's counterpart of an object of its parent, unless the child also defines it locally.
+/// Returns the copy of the parent's `object`, such as a column or constraint, that `child`
+/// inherits. Returns `None` if the child also defines that object itself.
 fn inherited_copy(parent: &Relation, object: Object, child: &Relation) -> Option<Object> {
     match object {
         Object::Column(_, number) => {

@@ -104,7 +104,7 @@ fn generation(column: &Column) -> Option<Generated> {
     column.is_generated().then_some(column.generated)
 }
 
-/// Fails unless an existing table has the columns and checks of `parent`.
+/// Fails unless the existing `table` has the columns and CHECK constraints of `parent`.
 pub(crate) fn require_members(
     scope: &Scope<'_>,
     parent: &Relation,
@@ -142,8 +142,8 @@ pub(crate) fn require_members(
     Ok(())
 }
 
-/// Merges one parent's columns and checks into a new table. Adds columns whose defaults disagree to
-/// `conflicts`.
+/// Merges one parent's columns and CHECK constraints into a new table. If two parents give a column
+/// different defaults, its name is added to `conflicts`.
 pub(crate) fn merge_parent(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,
@@ -223,7 +223,8 @@ fn require_mergeable(
     Ok(())
 }
 
-/// Adds a locally defined column at its [`column_number`].
+/// Adds a column that the table declares itself, at the number that [`column_number`] chose. If an
+/// inherited column has that number, the two are merged.
 pub(crate) fn add_local_column(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,
@@ -249,8 +250,9 @@ pub(crate) fn add_local_column(
     Ok(())
 }
 
-/// Fails unless a child may override the default or generation of an inherited column. `own` is
-/// `Generated::No` for a plain default.
+/// Fails unless a child table may give an inherited column its own default or generation
+/// expression. `own` is the kind of generated column that the child declares, or `Generated::No`
+/// for a plain default.
 pub(crate) fn require_overridable(inherited: &Column, own: Generated) -> SqlResult<()> {
     let name = &inherited.name;
     let invalid = |message: String| error(sqlstate::INVALID_COLUMN_DEFINITION, message);
@@ -271,7 +273,8 @@ pub(crate) fn require_overridable(inherited: &Column, own: Generated) -> SqlResu
     )))
 }
 
-/// Gives a child or partition its parent's check, unless it has an equal one.
+/// Copies the parent's CHECK constraint to a child or partition, unless that table already has an
+/// equal constraint.
 pub(crate) fn inherit_check(
     ddl: &mut DdlContext<'_>,
     parent: &Relation,

@@ -53,8 +53,8 @@ pub(crate) fn alter_hierarchy(
                 .into_iter()
                 .try_for_each(|trigger| propagate_firing_mode(ddl, oid, trigger.oid))
         }
-        // Nothing to propagate. A DROP action has already removed the children's copies as
-        // dependents, and all other actions affect only this table.
+        // Nothing to propagate. A DROP action has already removed the children's inherited copies
+        // of the dropped object, and all other actions affect only this table.
         _ => Ok(()),
     }
 }
@@ -74,7 +74,8 @@ fn alter_table_alone(
     Ok(())
 }
 
-/// Marks a column or check as local in the children when it is dropped from ONLY the parent.
+/// When a column or CHECK constraint is dropped from the parent with ONLY, the children keep their
+/// copies. This marks those copies as locally defined.
 fn keep_in_children(
     ddl: &mut DdlContext<'_>,
     parent: &Relation,
@@ -146,7 +147,8 @@ fn propagate_firing_mode(ddl: &mut DdlContext<'_>, parent: Oid, trigger: Oid) ->
     Ok(())
 }
 
-/// A primary key makes its columns NOT NULL in all descendants.
+/// Copies new NOT NULL settings, such as those that a new primary key implies, to all descendants
+/// of the table. `before` is the table's earlier version.
 fn propagate_not_null(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     let after = lookup::relation_by_oid(ddl.catalog(), before.oid)?;
     let pairs = before.columns.iter().zip(&after.columns);
@@ -164,8 +166,8 @@ fn propagate_column(ddl: &mut DdlContext<'_>, parent: Oid, name: &str) -> SqlRes
     limits::check();
     let parent = lookup::relation_by_oid(ddl.catalog(), parent)?;
     let Some(column) = parent.column(name) else { return Ok(()) };
-    // If the default is not constant, the parent's rewrite has an expression for the new column.
-    // The children's rewrites use the same expression.
+    // If the new column's default is not constant, the parent table is rewritten with an expression
+    // that computes the column. Use the same expression to rewrite the children.
     let rewritten = ddl.effects().rewrite_columns(parent.oid);
     let value = rewritten.and_then(|columns| columns.get(column.number as usize - 1)?.clone());
     for child in parent.children() {
@@ -211,8 +213,9 @@ fn add_inherited_column(
     Ok(())
 }
 
-/// Gives descendants the constraints, indexes and triggers that the table has gained since
-/// `before`. Inheritance children get only the checks.
+/// Copies to the table's descendants the constraints, indexes and triggers that it has gained since
+/// its earlier version `before`. Partitions get all of them; inheritance children get only the
+/// CHECK constraints.
 pub(crate) fn propagate_new_objects(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     limits::check();
     let after = lookup::relation_by_oid(ddl.catalog(), before.oid)?;

@@ -97,7 +97,8 @@ pub(crate) fn detach_partition(
     drop_inherited_triggers(ddl, oid, &triggers)?;
     ddl.effects_mut().record_schema_change(parent.oid, Rows::Unaffected);
     ddl.update_relation(parent.oid, |parent| parent.partitions.retain(|known| *known != oid))?;
-    // No foreign key may still reference a row of the detached partition.
+    // Schedule checks that no foreign key into the parent table still references a row of the
+    // detached partition.
     for (child, key) in ddl.catalog().foreign_keys_into(parent.oid) {
         ddl.effects_mut().record_schema_change(child.oid, Rows::Affected);
         if child.is_local_constraint(key.oid) {

@@ -29,8 +29,8 @@ fn for_partition(parent: &Relation, index: &Index, partition: &Relation) -> Inde
     index
 }
 
-/// Whether the partition's index `own` has the entries and the uniqueness that the parent's `index`
-/// needs.
+/// Whether the partition's index `own` is equivalent to the parent's `index`, so that it can be
+/// attached: it must produce the same entries and enforce the same uniqueness.
 fn is_matching_index(
     scope: &Scope<'_>,
     (parent, index): (&Relation, &Index),
@@ -66,7 +66,8 @@ fn link_index(parent: &Relation, index: Oid, table: &mut Relation, own: Oid) {
     }
 }
 
-/// Attaches a matching index of the partition, or creates one.
+/// Gives a partition its counterpart of the parent's `index`. Attaches a matching index that the
+/// partition already has, or else creates one.
 pub(crate) fn inherit_index(
     ddl: &mut DdlContext<'_>,
     parent: &Relation,
@@ -75,9 +76,9 @@ pub(crate) fn inherit_index(
     reason: InheritReason,
 ) -> SqlResult<()> {
     let constraint = constraint_of(parent, index.oid);
-    // CREATE INDEX on the parent may attach an existing index of a sub-partitioned table even if
-    // that index is still invalid. A unique index may not, because uniqueness would not be
-    // enforced.
+    // CREATE INDEX on the parent may attach a partition's existing index even if it is still
+    // invalid, provided that the partition is itself partitioned. This is not allowed for a unique
+    // index, because uniqueness would not be enforced.
     let may_wait =
         reason == InheritReason::Altered && table.is_partitioned() && !parent.is_key(index);
     let existing = table.indexes.iter().find(|own| {
@@ -99,8 +100,9 @@ pub(crate) fn inherit_index(
     Ok(())
 }
 
-/// Marks the indexes that `before` did not have as invalid, if the table has partitions. An index
-/// created with `ON ONLY` stays invalid until every partition has attached a matching index.
+/// If the table has partitions, marks its new indexes as invalid. New indexes are those that the
+/// table's earlier version, `before`, lacks. An index created with `ON ONLY` stays invalid until
+/// every partition has attached a matching index.
 pub(crate) fn invalidate_new_indexes(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     if before.partitions.is_empty() {
         return Ok(());

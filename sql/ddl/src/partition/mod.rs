@@ -226,7 +226,8 @@ pub(crate) fn inherit_objects(
                 let own = inherit_foreign_key(ddl, table, constraint, key, reason)?;
                 record_inherited(table, own, constraint.oid);
             }
-            // These constraints are inherited with their indexes, below.
+            // Nothing to do here: the partition inherits these constraints together with their
+            // indexes, below.
             (
                 ConstraintKind::PrimaryKey { .. }
                 | ConstraintKind::Unique { .. }

@@ -106,7 +106,8 @@ fn is_grantor(catalog: &Catalog, grantor: Oid, group: Oid) -> bool {
     grantor == BOOTSTRAP_ROLE || holds_admin_option(catalog, grantor, group)
 }
 
-/// Whether the grantor's ADMIN option comes only from grants that lead back to `member`.
+/// Whether `grantor` has the ADMIN option on `group` only through chains of grants that start at
+/// `member`.
 fn derives_admin_from(catalog: &Catalog, grantor: Oid, group: Oid, member: Oid) -> bool {
     let sources = catalog::inheritance::closure(grantor, |role| {
         let held = catalog
@@ -185,7 +186,7 @@ pub(crate) fn remove_member(
     let Some(mut role) = ddl.catalog().role(member).map(|role| Role::clone(role)) else {
         return Ok(());
     };
-    // The first release could record a grantor that does not hold the ADMIN option. Any
+    // Quorate's first release could record a grantor that does not hold the ADMIN option. Any
     // administrator of the role may revoke such a membership.
     let is_match = |one: &Membership| {
         one.role == group
@@ -244,8 +245,8 @@ pub(crate) fn revoke_memberships_granted_by(ddl: &mut DdlContext<'_>, grantor: O
     }
 }
 
-/// Gives a creator that is not a superuser the ADMIN option on the new role, and the options that
-/// `createrole_self_grant` lists.
+/// If the role that creates `role` is not a superuser, grants it the ADMIN option on the new role,
+/// and the options that the setting `createrole_self_grant` lists.
 pub(crate) fn grant_to_creator(ddl: &mut DdlContext<'_>, role: Oid) -> SqlResult<()> {
     if privileges::is_superuser(ddl.scope()) {
         return Ok(());

@@ -6,8 +6,8 @@ use crate::context::Scope;
 use crate::dependents::Object;
 use crate::{default_privileges, display, text_search};
 
-/// The detail lines for a role that cannot be dropped: one per dependent object in this database,
-/// and a count for each other database.
+/// Builds the DETAIL lines of the error that a role cannot be dropped: one line for each dependent
+/// object in this database, and a count of dependent objects for each other database.
 pub(crate) fn describe_dependents(scope: &Scope<'_>, role: Oid) -> SqlResult<Vec<String>> {
     let mut uses = Vec::new();
     for database in scope.catalog().databases() {

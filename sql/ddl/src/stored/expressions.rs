@@ -269,8 +269,8 @@ pub(crate) fn require_default_fits(
     Ok(())
 }
 
-/// After the type of `column` has changed, binds the check constraints and index expressions that
-/// read it again.
+/// Binds again the CHECK constraints and index expressions that read `column`, after its type has
+/// changed.
 pub(crate) fn rebind_expressions(
     scope: &Scope<'_>,
     table: &mut Relation,

@@ -11,7 +11,8 @@ use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::stored::{context_of, immutability};
 
-/// An index whose entries may differ from what its definition computes today.
+/// An index that may need REINDEX, because evaluating its definition now could give other entries
+/// than the stored ones.
 pub struct StaleIndex {
     pub table: Oid,
     pub index: String,
@@ -60,8 +61,8 @@ pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
     !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
 }
 
-/// Whether this built-in function's results for some arguments have changed since the first
-/// release.
+/// Whether this built-in function returns other results, for some arguments, than it did in
+/// Quorate's first release.
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
@@ -76,8 +77,9 @@ fn has_changed(function: &FunctionDef) -> bool {
     }
 }
 
-/// For an index whose expressions are stored as SQL text rather than as bound trees, returns the
-/// reason why its entries may not match its definition; `None` if there is no such reason.
+/// Returns the reason why an index's entries may not match its definition, or `None` if there is
+/// none. It examines only the expressions that are stored as plain SQL text, without a bound
+/// (name-resolved) tree.
 pub(crate) fn stale_reason(scope: &Scope<'_>, table: &Relation, index: &Index) -> Option<String> {
     let mut unbound = expressions(table, index)
         .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));

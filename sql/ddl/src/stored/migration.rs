@@ -1,5 +1,5 @@
-//! Migrates definitions such as views and defaults, which cluster version 1 stored only as SQL
-//! text, to bound trees.
+//! Migrates stored definitions, such as views and defaults, from plain SQL text to bound trees, in
+//! which names are already resolved. Cluster version 1 stored only the text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +20,9 @@ pub struct Migration {
     pub failures: Vec<(Oid, SqlError)>,
 }
 
-/// The OIDs of the descriptors that have definitions stored only as SQL text, and so may need
-/// migration to bound trees. They are grouped by the role that owns them.
+/// Finds the objects whose definitions, such as view queries, are stored only as SQL text and may
+/// need migration to the bound (name-resolved) form. Returns their descriptor OIDs, grouped by the
+/// role that owns them.
 pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
     let mut pending: BTreeMap<Oid, BTreeSet<Oid>> = BTreeMap::new();
     for stored in bound::all_stored(catalog).filter(|stored| !bound::is_bound(stored.text)) {
@@ -74,8 +75,9 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
     migration
 }
 
-/// Returns the `IndexBuild` records, which hold each index's Unicode version, for a table that is
-/// being migrated. The first release recorded no Unicode version, so the current one is assumed.
+/// Returns the `IndexBuild` records, which hold each index's Unicode version, for a table whose
+/// stored definitions are being migrated. Quorate's first release recorded no Unicode version, so
+/// the current one is assumed.
 fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
     let builds = old.indexes.iter().map(|index| {
         let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();

@@ -1,7 +1,8 @@
-//! Binds the expressions and queries of DDL statements with the planner's binder, and stores them.
+//! Binds the expressions and queries of DDL statements with the planner's binder, and stores the
+//! resulting trees.
 //!
-//! See [`catalog::bound`] for the format. Below cluster version 2, only the generated SQL is
-//! stored, and it is bound again wherever a tree is needed.
+//! See [`catalog::bound`] for the format. Below cluster version 2, only SQL text generated from the
+//! tree is stored, and that text is bound again wherever a tree is needed.
 
 pub(crate) mod expressions;
 mod immutability;
@@ -53,8 +54,9 @@ pub(crate) fn oid_of(reference: &Reference) -> Option<Oid> {
     }
 }
 
-/// Encodes a definition for storage. Its SQL is bound again, so that a bug in lowering or deparsing
-/// fails the DDL statement instead of every later use.
+/// Encodes a definition, such as a view's query, for storage. As a check, its generated SQL is
+/// parsed and bound again, so that a bug in generating SQL fails this DDL statement instead of
+/// every later use.
 pub(crate) fn checked_text(
     context: Context<'_>,
     bound: &BoundDefinition,
@@ -149,8 +151,8 @@ pub(crate) fn decode_or_bind(
         .map_or_else(|| Ok(analyze(scope, Owner::Relation(table), usage, text)?.tree), Ok)
 }
 
-/// Whether two stored expressions over the columns of `table` are the same, in whichever format
-/// they are.
+/// Whether two stored expressions over the columns of `table` are the same. Each may be stored as
+/// plain SQL text or as a name-resolved tree.
 pub(crate) fn is_same_expression(
     scope: &Scope<'_>,
     table: &Relation,
@@ -159,8 +161,8 @@ pub(crate) fn is_same_expression(
 ) -> bool {
     let normalized = |text: &str| {
         let (owner, mut text) = (Owner::Relation(table), text.to_owned());
-        // Convert twice. Parsing the generated SQL flattens nested AND and OR conditions, so the
-        // text is stable only after the second round.
+        // Convert the text to a tree and back to SQL twice. Parsing the generated SQL flattens
+        // nested AND and OR conditions, so the text is stable only after the second conversion.
         for _ in 0..2 {
             let tree = decode_or_bind(scope, table, Usage::Expression, &text).ok()?;
             text = tree.to_portable_sql(scope.catalog(), owner).ok()?;

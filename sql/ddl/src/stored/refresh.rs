@@ -17,7 +17,7 @@ use crate::stored::{self, context_of, indexes, oid_of};
 /// How a DDL statement can affect the names that other stored definitions, such as views, use.
 enum NameEffect {
     Renames,
-    /// These relations and composite types gained or lost columns.
+    /// The statement added or dropped columns of these relations and composite types.
     Reshapes(BTreeSet<Oid>),
 }
 
@@ -91,8 +91,9 @@ fn name_effect(scope: &Scope<'_>, statement: &Statement) -> NameEffect {
     NameEffect::Reshapes(reshaped)
 }
 
-/// Encodes a definition that the statement wrote or copied. Returns `None` to keep the text, as for
-/// a function body that cannot be stored as a tree.
+/// Encodes, in the stored tree format, a definition that this statement wrote or copied. Returns
+/// `None` if the SQL text should be kept as it is, as for a function body that cannot be stored as
+/// a tree.
 fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
     if let Some(tree) = Tree::decode(stored.text) {
         return tree.encode(scope.catalog(), stored.owner, stored.usage).ok();
@@ -105,9 +106,9 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
         .then(|| stored::with_binder(scope, stored.owner, stored.usage, bind).ok())?
 }
 
-/// Regenerates the SQL text of a stored definition, so that it uses the names that the statement
-/// changed. Returns `None` if the old text should be kept. That includes a definition that was
-/// already broken, which must not block the statement.
+/// Regenerates the SQL text of a stored definition, such as a view, after the statement has changed
+/// names that it uses. Returns `None` if the old text should be kept. The old text is also kept if
+/// the definition was already invalid, so that it does not block the statement.
 fn regenerate(
     scope: &Scope<'_>,
     old: &Stored<'_>,
@@ -133,9 +134,9 @@ fn regenerate(
             named
                 .chain(tree.fields.iter().map(|field| field.composite))
                 .find(|oid| objects.contains(oid))?;
-            // Clear the name of each dropped field in the tree. Otherwise a field that is later
-            // added under the same name would get the value that a stored constant had for the
-            // dropped field.
+            // Clear the name of each dropped composite field in the stored expression tree.
+            // Otherwise, if a new field is later added under the same name, a stored constant would
+            // give it the dropped field's value.
             for field in tree.fields.iter_mut().filter(|field| objects.contains(&field.composite)) {
                 let mut current =
                     composite_fields(scope.catalog(), field.composite).into_iter().flatten();

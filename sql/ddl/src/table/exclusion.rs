@@ -77,7 +77,8 @@ pub(crate) fn add_exclusion(
             )
         }
     };
-    // Equality elements come first in the index, so that rows that could conflict are adjacent.
+    // Put the columns that the constraint compares with `=` first in the index, so that rows that
+    // could conflict are adjacent.
     let (equal, others): (Vec<usize>, Vec<usize>) =
         (0..elements.len()).partition(|place| elements[*place].operator == "=");
     let order: Vec<usize> = equal.into_iter().chain(others).collect();

@@ -252,8 +252,8 @@ fn resolve_delete_set_columns(
     Ok(delete_set_columns)
 }
 
-/// Adds `table` to the `referenced_by` list of `parent`. `rows` is true if the statement validates
-/// against the parent's existing rows.
+/// Records that `table` has a foreign key to `parent`, in the parent's `referenced_by` list. `rows`
+/// is true if the statement validates the foreign key against the parent's existing rows.
 pub(crate) fn record_reference(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

@@ -25,11 +25,13 @@ pub(crate) struct PendingObjects {
     pub constraints: Vec<ast::Constraint>,
     pub indexes: Vec<CopiedIndex>,
     pub statistics: Vec<CopiedStatistics>,
-    /// The stored condition and the comment of each check constraint, by name.
+    /// Maps the name of each CHECK constraint that `LIKE` copies to its stored condition and its
+    /// comment.
     pub checks: BTreeMap<String, (String, Option<String>)>,
 }
 
-/// Statistics to copy, with the new numbers of the columns.
+/// A statistics object that `LIKE` copies to the new table. `numbers` maps the source table's
+/// column numbers to those of the new table.
 pub(crate) struct CopiedStatistics {
     pub statistics: Arc<ExtendedStatistics>,
     pub numbers: BTreeMap<AttributeNumber, AttributeNumber>,

@@ -1,4 +1,5 @@
-//! CREATE TABLE: columns, then keys, then checks, then foreign keys.
+//! CREATE TABLE. It defines the columns first, then primary and unique keys, then CHECK
+//! constraints, then foreign keys.
 
 pub(crate) mod columns;
 pub(crate) mod constraints;
@@ -111,7 +112,8 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     Ok(())
 }
 
-/// Adds the inherited columns, then the table's own. Collects the constraints in `copied`.
+/// Adds the inherited columns to a new table, then the table's own columns. The constraints of the
+/// definition are not created yet, but collected in `copied`.
 fn define_columns(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

@@ -109,8 +109,8 @@ pub(crate) fn require_not_member_of_itself(
     invalid_table(format!("composite type {name} cannot be made a member of itself"))
 }
 
-/// Fails if a table stores values of this table's row type, because they would keep the old field
-/// type.
+/// Fails if a column of any table stores values of `table`'s row type. Such values would keep the
+/// old type of a field whose column type is being changed.
 pub(crate) fn require_row_type_unstored(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
     for other in catalog.relations().filter(|other| catalog::is_stored(other.kind)) {
         let mut columns = other.live_columns();

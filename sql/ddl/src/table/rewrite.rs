@@ -1,4 +1,5 @@
-//! Moves a table to a new table id, either with its rows or empty.
+//! Gives a table a new table id, which is the prefix of its keys in storage. The rows are either
+//! rewritten under the new id or discarded.
 
 use catalog::Relation;
 use types::{Oid, SqlResult};
@@ -23,8 +24,9 @@ pub(crate) fn rewrite_table(
         }
         return Ok(());
     }
-    // The rewrite stores a value for each existing column in every row, so these columns no longer
-    // need a `missing` value. Columns added by this change keep theirs.
+    // The rewrite stores a value for each existing column in every row. So these columns no longer
+    // need a `missing` value, the default for rows that were written before the column existed.
+    // Columns added by this change keep theirs.
     for column in table.columns.iter_mut().take(old.columns.len()) {
         column.missing = None;
     }

@@ -30,7 +30,8 @@ pub(crate) fn require_untyped(table: &Relation, action: &AlterTableAction) -> Sq
     wrong_type(format!("cannot {what} typed table"))
 }
 
-/// The table action that corresponds to an action of ALTER TYPE.
+/// Converts an action of ALTER TYPE to the equivalent ALTER TABLE action, for the tables that were
+/// created `OF` that type.
 fn as_table_action(action: AlterTableAction) -> Option<(AlterTableAction, DropBehavior)> {
     Some(match action {
         AlterTableAction::AddAttribute { column, behavior } => {
@@ -59,7 +60,7 @@ pub(crate) fn composite_columns(catalog: &Catalog, type_oid: Oid) -> Option<Vec<
     Some(columns.collect())
 }
 
-/// The type that `OF` names, and its columns.
+/// Resolves the type in `CREATE TABLE … OF type`, and returns its OID and its fields as columns.
 pub(crate) fn resolve_table_type(
     scope: &Scope<'_>,
     name: &TypeName,
@@ -111,7 +112,8 @@ pub(crate) fn typed_tables(catalog: &Catalog, type_oid: Oid) -> Vec<Oid> {
     tables.map(|table| table.oid).collect()
 }
 
-/// The typed tables that must change with a composite type.
+/// Returns the tables that were created with `CREATE TABLE … OF` the composite type `name`, and
+/// must therefore be altered with it.
 pub(crate) fn tables_to_alter(
     scope: &Scope<'_>,
     name: &ObjectName,
@@ -135,7 +137,8 @@ pub(crate) fn tables_to_alter(
     Ok(tables)
 }
 
-/// Repeats ALTER TYPE on the type's tables.
+/// Applies an ALTER TYPE statement to each table that was created with `CREATE TABLE … OF` that
+/// type.
 pub(crate) fn alter_typed_tables(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> SqlResult<()> {
     for (action, behavior) in alter.actions.iter().cloned().filter_map(as_table_action) {
         for table in tables_to_alter(ddl.scope(), &alter.relation.name, behavior)? {

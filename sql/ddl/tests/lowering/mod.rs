@@ -1,5 +1,6 @@
-//! Tests that lowering a stored bound tree to syntax gives the same result as parsing the SQL
-//! stored with it, which is what older nodes do.
+//! Views and expressions are stored both as a bound (name-resolved) tree and as SQL text, which
+//! older nodes parse. These tests check that converting the tree back to syntax gives the same
+//! result as parsing the text.
 
 use catalog::Catalog;
 use catalog::bound::{self, Owner, Stored, Tree, Usage};
@@ -30,15 +31,16 @@ fn view_text(session: &Session, name: &str) -> String {
     view.view.as_ref().expect("it is a view").query.clone()
 }
 
-/// Returns a stored definition with its SQL text replaced by garbage, so that a test can prove that
-/// only the bound tree is used.
+/// A stored definition consists of a name-resolved tree and SQL text. Returns it with the SQL text
+/// replaced by garbage, so that a test can prove that only the tree is used.
 fn without_sql(text: &str) -> String {
     assert!(bound::is_bound(text), "{text} is unbound");
     let length = bound::sql(text).len();
     format!("{}{}", &text[..text.len() - length], ")".repeat(length))
 }
 
-/// The syntax tree of a definition, without its locations.
+/// Formats the syntax tree of a stored definition without its source positions, so that two trees
+/// can be compared.
 fn shape(catalog: &Catalog, owner: Owner<'_>, usage: Usage, text: &str) -> String {
     let syntax = match usage {
         Usage::Query => bound::statements(catalog, owner, text).map(|all| format!("{all:?}")),
@@ -55,7 +57,7 @@ fn assert_view_lowers_to(session: &Session, text: &str, expected: &str) {
 }
 
 #[test]
-fn stored_definition_tree_lowers_to_same_syntax_as_its_sql() {
+fn stored_definition_tree_converts_to_same_syntax_as_parsing_its_sql() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     let definitions: Vec<Stored<'_>> = bound::all_stored(catalog).collect();
@@ -67,7 +69,7 @@ fn stored_definition_tree_lowers_to_same_syntax_as_its_sql() {
 }
 
 #[test]
-fn portable_sql_of_stored_definition_binds_to_same_types() {
+fn sql_generated_from_stored_definition_has_same_column_types() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     for Stored { owner, usage, text, .. } in bound::all_stored(catalog) {
@@ -86,7 +88,7 @@ fn portable_sql_of_stored_definition_binds_to_same_types() {
 /// In the expected text, `{+}` stands for `OPERATOR(pg_catalog.+)`. `TWICE` and `EQUALS` stand for
 /// the names of a user-defined function and operator, qualified with their OIDs.
 #[test]
-fn stored_expression_lowering_keeps_precedence_constants_and_overloads() {
+fn sql_of_stored_expression_keeps_precedence_constants_and_overloads() {
     for (written, expected) in [
         ("a - (a - 1)", "t.a {-} (t.a {-} 1)"),
         ("a + a * 2 - 1", "(t.a {+} (t.a {*} 2)) {-} 1"),
@@ -121,7 +123,7 @@ fn stored_expression_lowering_keeps_precedence_constants_and_overloads() {
 }
 
 #[test]
-fn view_with_long_operator_chain_lowers_to_its_stored_sql() {
+fn view_with_long_operator_chain_converts_back_to_its_stored_sql() {
     let sum = vec!["a"; 1_900].join(" + ");
     limits::catch(|| {
         let session = session_with(&format!("CREATE VIEW v AS SELECT {sum} AS x FROM t"));
@@ -136,7 +138,7 @@ fn view_with_long_operator_chain_lowers_to_its_stored_sql() {
 /// DDL does not update another session's temporary views. The test simulates such a view by keeping
 /// its stored text from before the DDL.
 #[test]
-fn outdated_view_tree_follows_renames_or_falls_back_to_sql() {
+fn view_stored_before_ddl_follows_renames_or_falls_back_to_its_sql_text() {
     let mut session = session_with(
         "CREATE VIEW v AS SELECT f FROM u\nCREATE VIEW w AS SELECT ROW(1, NULL)::pair AS r",
     );

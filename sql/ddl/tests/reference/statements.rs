@@ -7,7 +7,8 @@ use std::fmt::Write;
 use super::code;
 use super::session::Session;
 
-/// Creates the objects that the examples use. Not shown on the page.
+/// SQL statements that create the objects that the examples use. They are not shown on the
+/// generated reference page.
 const PREPARATION: &[&str] = &[
     "CREATE TABLE parent (id int PRIMARY KEY)",
     "CREATE TABLE items (id int PRIMARY KEY, name text, price numeric)",
@@ -15,8 +16,9 @@ const PREPARATION: &[&str] = &[
     "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'",
 ];
 
-/// The sections of the page: each is a heading and a list of (title, example statement). The
-/// examples are run in this order, so later ones may depend on earlier ones.
+/// The sections of the reference page of statements. Each is a heading and a list of (title,
+/// example statement). The examples are run in this order, so later ones may depend on earlier
+/// ones.
 const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "Rows",

@@ -12,8 +12,8 @@ use crate::keys::{FastMap, HashKey, KeySet};
 /// it.
 const SEARCHES_BEFORE_HASHING: usize = 4;
 
-/// The OIDs of each pair of `=` and `<>` functions whose results match [`HashKey`] equality on
-/// unnormalized values. Only these comparisons can use a hash set.
+/// The OIDs of the `=` and `<>` functions, in pairs, for which `ANY` and `ALL` can use a hash set.
+/// These functions agree with the equality of [`HashKey`] without any normalization of the values.
 const COMPARISONS: [(Oid, Oid); 16] = [
     (63, 145),    // int2
     (65, 144),    // int4
@@ -40,14 +40,16 @@ struct Searched {
     set: Option<Arc<InSet>>,
 }
 
-/// For each `ANY` or `ALL` expression, keyed by its address: the array that it searched last, and
-/// that array's hash set once it is built.
+/// Caches a hash set of array elements for each `ANY` or `ALL` expression. The key is the
+/// expression's address. The value holds the array that the expression searched last, and the hash
+/// set of that array once it has been built.
 #[derive(Default)]
 pub(crate) struct ArraySets(Mutex<FastMap<usize, Searched>>);
 
 impl ArraySets {
-    /// Evaluates `value function ANY (array)`, or `ALL`, with a hash set. Returns `None` if the
-    /// caller must search the array itself.
+    /// Evaluates `value op ANY (array)` or `ALL (array)` by a lookup in a hash set of the array's
+    /// elements. `function` implements `op`. Returns `None` if the caller must search the array
+    /// itself.
     pub(super) fn search(
         &self,
         expression: usize,
@@ -96,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashable_comparison_list_pairs_each_equal_function_with_its_not_equal() {
+    fn any_all_hashing_lists_matching_equal_and_not_equal_functions() {
         let function = |oid| functions::tables::function(oid).expect("built in");
         for (equal, unequal) in COMPARISONS {
             let (equal, unequal) = (function(equal), function(unequal));

@@ -7,7 +7,7 @@ use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::{Scope, call_test, evaluate, evaluate_borrowed};
 
-/// `operand op ANY (array)`, `operand op ALL (array)`.
+/// Evaluates `operand op ANY (array)`, or `operand op ALL (array)` if `all` is set.
 pub(super) fn any_all(
     operand: &Expr,
     array: &Expr,
@@ -41,7 +41,7 @@ pub(super) fn any_all(
     Ok(if unknown { Datum::Null } else { Datum::Bool(all) })
 }
 
-/// `ARRAY[…]`.
+/// Evaluates the array constructor `ARRAY[…]`.
 pub(super) fn array(
     elements: &[Expr],
     element: Oid,
@@ -109,7 +109,7 @@ pub(super) fn nest(element: Oid, parts: Vec<Datum>) -> SqlResult<Array> {
     Ok(Array { element, dimensions, elements: flat })
 }
 
-/// `a[1]`, `a[1:2][3]`, `jsonb['key']`.
+/// Evaluates a subscript expression, such as `a[1]`, `a[1:2][3]` or `jsonb['key']`.
 pub(super) fn subscript(
     subscript: &Subscript,
     row: &[Datum],

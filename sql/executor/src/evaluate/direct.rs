@@ -31,8 +31,9 @@ impl Test {
     }
 }
 
-/// Maps a function to its comparison operator: all six for int4, int8, numeric and date, and for
-/// text only `=` and `<>`, which do not depend on the collation.
+/// Maps a function OID to the comparison that the function performs. It knows `=`, `<>`, `<`, `<=`,
+/// `>` and `>=` for int4, int8, numeric and date. For text it knows only `=` and `<>`, which do not
+/// depend on the collation.
 pub(crate) fn test_of(function: Oid) -> Option<Test> {
     Some(match function {
         65 | 467 | 1718 | 1086 | 67 => Test::Equal,
@@ -67,7 +68,7 @@ mod tests {
 
     /// The fast path returns the same result as the function's body, for every OID in [`test_of`].
     #[test]
-    fn fast_comparisons_match_builtin_functions() {
+    fn comparison_fast_path_matches_builtin_functions() {
         let session = NoSession::default();
         let numeric =
             |value: i64| Datum::Numeric(types::numeric::Numeric::from_parts(i128::from(value), 0));

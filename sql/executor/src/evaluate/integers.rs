@@ -1,7 +1,8 @@
-//! Fast path for `integer` and `bigint` arithmetic, without a datum for each intermediate result.
+//! Fast path for `integer` and `bigint` arithmetic, which creates no `Datum` for intermediate
+//! results.
 //!
-//! It handles only operands without side effects and results without errors. Anything else, such as
-//! NULL or an overflow, falls back to the built-in functions.
+//! It applies only if the operands have no side effects. On NULL or on an error such as overflow,
+//! evaluation falls back to the built-in functions.
 
 use planner::expression::{Call, Expr};
 use types::{Datum, Oid};
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fast_arithmetic_matches_builtin_functions() {
+    fn integer_arithmetic_fast_path_matches_builtin_functions() {
         let (narrow, wide) = (i64::from(i32::MAX), i64::MAX);
         let numbers = [0, 1, -1, 7, -8, narrow, -narrow - 1, narrow + 1, wide, -wide - 1];
         let datum = |type_oid, number: i64| match type_oid {

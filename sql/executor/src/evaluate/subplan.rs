@@ -71,8 +71,8 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
             CachedResult::Set(set) => quantify_set(subplan, &set, row, context),
         };
     }
-    // The node is removed from the map while it runs, so that a recursive evaluation creates its
-    // own.
+    // Take the subquery's execution state out of the map while it runs, so that a recursive
+    // evaluation of the same subquery creates its own state.
     let taken = context.subplans.borrow_mut().remove(&slot).and_then(|state| state.node);
     let mut node = match taken {
         Some(mut node) => {
@@ -252,7 +252,8 @@ fn quantify_set(
     Ok(result.unwrap_or_else(|| quantifier.finish()))
 }
 
-/// Folds the subquery's rows into the result of ANY or ALL.
+/// The state of evaluating `left op ANY (subquery)` or `ALL (subquery)`, which is updated with each
+/// row of the subquery.
 struct Quantifier<'a> {
     left: Row,
     tests: &'a [functions::FunctionRef],

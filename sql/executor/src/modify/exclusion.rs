@@ -82,17 +82,17 @@ fn search_range(
             Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
         let mut key = lock.to_vec();
         key::encode_column(&Datum::Range(from.into()), &index.columns[exclusion.equal], &mut key)?;
-        // Remove the last byte, which encodes the missing upper bound. The shortened key sorts
-        // before the keys of all ranges that have this lower bound.
+        // Remove the key's last byte, which encodes that the range has no upper bound. The
+        // shortened key sorts before the keys of all ranges that have this lower bound.
         key.pop();
         Ok(key.into())
     };
-    // Start the search after the entries for empty ranges, which conflict with nothing. Entries for
-    // NULL are outside the searched keys too.
+    // Start the search after the index entries for empty ranges, because an empty range conflicts
+    // with nothing. The search also leaves out the entries for NULL.
     let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
-        // The new row's range value has no upper bound, so search up to the last index entry of a
-        // non-empty range. The keys of all non-empty ranges start with `start` minus its last byte.
+        // The new row's range has no upper bound, so search to the end of the index entries for
+        // non-empty ranges. The keys of those entries all begin with `start` without its last byte.
         None => end_of(&start[..start.len() - 1])?,
         // Ranges that start after the new range ends cannot overlap it.
         Some(value) => {

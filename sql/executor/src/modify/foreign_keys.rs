@@ -137,9 +137,9 @@ impl EventQueue {
         Ok(())
     }
 
-    /// Whether the next queued change has the same old parent values as `change`, for a different
-    /// foreign key on the same child columns. In that case the foreign key that was created first
-    /// must act first.
+    /// Whether the next queued parent row change has the same old key as `change`, and belongs to
+    /// another foreign key on the same child columns. If so, the action of the foreign key that was
+    /// created first must run first.
     fn next_is_same_change(&self, change: &ParentChange) -> bool {
         self.changes.front().is_some_and(|next| {
             let (own, other) = (&change.key, &next.key);
@@ -261,8 +261,8 @@ fn run_action(
         writers.update(&destination, &row_key, (&old, new), &[], &|_| Ok(()))?;
     }
     if action == ReferentialAction::SetDefault {
-        // The default may equal the key value that was just removed, so queue a final check that no
-        // child row still references that value.
+        // After SET DEFAULT, the default may equal the parent key that was just removed. So queue a
+        // final check that no child row still references that key.
         queue.borrow_mut().last.push(change);
     }
     Ok(())
@@ -356,7 +356,7 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     let Some(key) =
         target.outgoing.iter().find(|outgoing| outgoing.constraint.oid == check.constraint)
     else {
-        // The constraint was dropped after the check was queued.
+        // There is nothing to check: the constraint was dropped after the check was queued.
         return Ok(());
     };
     let rows = (check.rows, &check.row_key);
@@ -370,8 +370,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     require_parent(env, &target.relation, key, &check.values, rows)
 }
 
-/// Fails if no parent row has the key `values` while one of the child `rows` still references that
-/// key.
+/// Enforces a foreign key: fails if no parent row has the key `values` and one of the child `rows`
+/// still references that key.
 fn require_parent(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -396,8 +396,9 @@ fn require_parent(
     Err(absent_parent(env, child, key, values)?)
 }
 
-/// Looks up the referenced row and registers a key share conflict check on it, so that a concurrent
-/// transaction cannot remove it. Returns `false` if the row does not exist.
+/// Looks up the row that a foreign key references, and returns whether it exists. If so, registers
+/// a conflict check like that of FOR KEY SHARE, so that a concurrent transaction cannot remove the
+/// row.
 fn mark_parent(
     env: &dyn Environment,
     child: &Relation,
@@ -500,7 +501,7 @@ fn absent_parent(
     key: &OutgoingKey,
     values: &[Datum],
 ) -> SqlResult<SqlError> {
-    // The detail names the columns in the order of the constraint.
+    // List the columns in the error's DETAIL in the order of the foreign key's definition.
     let definition = foreign_key(&key.constraint.kind)?;
     let mut columns = Vec::with_capacity(values.len());
     let mut ordered = Vec::with_capacity(values.len());

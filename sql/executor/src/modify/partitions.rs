@@ -67,8 +67,8 @@ impl Layout {
         if self.is_same { row } else { Self::picked(&self.to_table, &row) }
     }
 
-    /// Returns the child's row `stored` with its inherited columns replaced from `row`, which has
-    /// the parent's layout.
+    /// Returns a copy of the child table's row `stored` in which the inherited columns have the
+    /// values from `row`. `row` is in the column order of the parent table.
     fn overlay(&self, stored: &[Datum], row: &[Datum]) -> Row {
         let pairs = self.from_table.iter().zip(stored);
         pairs
@@ -88,7 +88,8 @@ impl Layout {
 pub struct Leaf<'a> {
     pub writer: TableWriter<'a>,
     pub layout: Layout,
-    /// For each index of the table, the position of the corresponding index of the partition.
+    /// For each index of the table that the statement names, the position of the corresponding
+    /// index in this partition's index list.
     indexes: Vec<Option<usize>>,
 }
 
@@ -154,7 +155,8 @@ impl<'a> PartitionWriters<'a> {
         Ok(leaf)
     }
 
-    /// Routes a new row, in the table's layout, to its partition.
+    /// Returns the writer for the partition in which a new row belongs. `row` is in the column
+    /// order of the partitioned table.
     pub fn for_row(&self, row: &[Datum]) -> SqlResult<Rc<Leaf<'a>>> {
         let scope = (self.scope)();
         self.open(route(self.env, &scope, self.table, self.partitions, row)?)
@@ -323,7 +325,7 @@ impl<'a> Writers<'a> {
         Ok(Writers { table, partitions, children })
     }
 
-    /// Returns the destination of a new row.
+    /// Returns the table or partition into which a new row must be inserted.
     pub fn for_row(&self, row: &[Datum]) -> SqlResult<Destination<'_, 'a>> {
         match &self.partitions {
             Some(partitions) => partitions.for_row(row).map(Destination::Partition),
@@ -331,7 +333,7 @@ impl<'a> Writers<'a> {
         }
     }
 
-    /// Returns the location of the stored row at `key`.
+    /// Returns the table, partition or inheritance child that stores the row with this key.
     pub fn of_key(&self, key: &Bytes) -> SqlResult<Destination<'_, 'a>> {
         let is_own = || protocol::key::table_of(key) == Some(self.table.relation().table_id);
         match (&self.partitions, &self.children) {
@@ -404,7 +406,8 @@ impl<'a> Writers<'a> {
         }
     }
 
-    /// Adds a row to the transition tables of a partitioned table, for its statement triggers.
+    /// If the statement's table is partitioned, adds a changed row to its transition tables, which
+    /// its statement triggers read.
     pub fn changed(&self, event: Event, old: Option<&[Datum]>, new: Option<&Row>) -> SqlResult<()> {
         match self.partitions {
             Some(_) => self.table.queue_triggers(event, old, new),
@@ -421,8 +424,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// Computes the row's generated columns, calls `allowed`, and checks the constraints. See
-    /// [`TableWriter::complete_if`].
+    /// Computes the row's generated columns, calls `allowed` to check that the user may write the
+    /// row, and checks the constraints. See [`TableWriter::complete_if`].
     pub fn complete(&self, row: &mut Row, allowed: Allowed<'_>) -> SqlResult<()> {
         match self {
             Destination::Table(writer) => writer.complete_if(row, |row| allowed(row)),

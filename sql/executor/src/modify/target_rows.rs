@@ -64,8 +64,9 @@ impl<'a> TargetRows<'a> {
         if is_outdated { Err(locking::outdated()) } else { Ok(()) }
     }
 
-    /// Returns the next rows and their keys. If `candidates` is given, returns only the rows for
-    /// which its `is_candidate` is true.
+    /// Returns the next rows to update or delete, and their keys. If `candidates` is given, a
+    /// retried statement skips the rows that did not satisfy its filter the first time; see
+    /// `Locks::is_candidate`.
     fn next_batch(
         &mut self,
         context: &Context,

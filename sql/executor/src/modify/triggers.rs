@@ -48,7 +48,7 @@ impl Event {
     }
 }
 
-/// One call of a trigger's function.
+/// The context that is passed to one call of a trigger function.
 pub struct Firing<'a> {
     pub relation: &'a Arc<Relation>,
     pub trigger: &'a Trigger,
@@ -72,11 +72,12 @@ struct PendingRow {
     new: Option<Row>,
 }
 
-/// The changes of one statement to one table, for one event.
+/// The rows that one statement changed in one table by one kind of event (such as UPDATE), queued
+/// for AFTER triggers.
 struct Group {
     relation: Arc<Relation>,
     event: Event,
-    /// Columns that UPDATE set, 1-based.
+    /// The 1-based attribute numbers of the columns that the UPDATE assigns.
     columns: Vec<i16>,
     rows: Vec<PendingRow>,
     /// Whether the statement names this table, rather than reaching it as a partition or child.
@@ -295,9 +296,9 @@ impl TriggerQueue {
     }
 
     /// Queues a changed row for AFTER triggers and transition tables. `triggers` lists the row
-    /// triggers to fire, as returned by [`after_row`]. A row of a partition or child that is queued
-    /// for the transition tables of its ancestor `relation` has no `triggers`, and must have the
-    /// column order of `relation`.
+    /// triggers to fire, as returned by [`after_row`]. A row of a partition or child table can also
+    /// be queued for the transition tables of its ancestor `relation`. Then `triggers` is empty,
+    /// and the row must have the column order of `relation`.
     pub fn row(
         &mut self,
         relation: &Arc<Relation>,
@@ -330,14 +331,15 @@ impl TriggerQueue {
         self.groups.is_empty()
     }
 
-    /// The number of registered pairs of table and event.
+    /// The number of entries in the queue. There is one for each table and event (such as UPDATE)
+    /// that has been registered.
     pub fn group_count(&self) -> usize {
         self.groups.len()
     }
 
-    /// Reorders the queued triggers so that those of the statement's WITH queries, which finished
-    /// earlier, fire before the statement's own. The statement's own are the `own` entries of
-    /// `groups` that start at position `first`.
+    /// Moves the statement's own AFTER triggers behind those of its WITH queries, which finished
+    /// earlier and must fire first. `first` is the position in `groups` of the statement's first
+    /// entry, and `own` is the number of its entries.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);

@@ -55,7 +55,7 @@ impl std::ops::Deref for TargetRef<'_> {
     }
 }
 
-/// Writes to one table within one statement.
+/// Inserts, updates and deletes the rows of one table for one statement.
 pub struct TableWriter<'a> {
     env: &'a dyn Environment,
     scope: Scope<'a>,
@@ -67,7 +67,7 @@ pub struct TableWriter<'a> {
     /// For each column, whether it belongs to a unique index that has no predicate or expressions.
     is_key: Vec<bool>,
     secondary: Vec<usize>,
-    /// Columns that UPDATE sets, by number.
+    /// The attribute numbers of the columns that the UPDATE assigns.
     assigned: RefCell<Vec<i16>>,
     /// The numbers of rows inserted, updated and deleted, in this order.
     written: [Cell<u64>; 3],
@@ -187,8 +187,9 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Fails if a trigger or function has changed the row since it was read as `old`: that change
-    /// would be lost, and its index entries would stay.
+    /// Fails if a trigger or function has changed the row since this statement read it as `old`.
+    /// Overwriting the row would lose that change, and leave the changed row's index entries
+    /// behind.
     fn check_unmodified(&self, key: &[u8], old: &[Datum], verb: &str) -> SqlResult<()> {
         if !self.env.written_by_nested_statement(key) {
             return Ok(());
@@ -207,7 +208,8 @@ impl<'a> TableWriter<'a> {
             return Ok(Some(new));
         }
         let columns = self.assigned.borrow().clone();
-        // Generated columns are computed after the triggers have run.
+        // Show the triggers NULL in generated columns, because those are computed only after the
+        // triggers have run.
         for (position, _) in &self.target.generated {
             new[*position] = Datum::Null;
         }
@@ -241,7 +243,8 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), firing)
     }
 
-    /// Adds a descendant's row to this table's transition tables.
+    /// Adds a changed row of a partition or inheritance child to this table's transition tables,
+    /// which triggers read as OLD TABLE and NEW TABLE.
     pub(super) fn capture_transition(
         &self,
         event: Event,
@@ -294,7 +297,7 @@ impl<'a> TableWriter<'a> {
         }
         for check in &self.target.checks {
             let value = evaluate_borrowed(&check.condition, row, &self.scope)?;
-            // A check that returns NULL passes.
+            // A CHECK constraint fails only if it is false. NULL counts as satisfied.
             if matches!(*value, Datum::Bool(false)) {
                 return Err(errors::check(self.env, &self.target, &check.name, row)?);
             }
@@ -310,7 +313,8 @@ impl<'a> TableWriter<'a> {
         partitions::belongs(&self.target.bounds, row, &self.scope)
     }
 
-    /// Writes a new, complete row.
+    /// Inserts a row whose generated columns are already computed and whose NOT NULL and CHECK
+    /// constraints are already checked. Returns the row's key.
     pub fn insert(&self, row: &Row) -> SqlResult<Bytes> {
         self.insert_as(row, || self.env.new_row_id())
     }
@@ -406,9 +410,9 @@ impl<'a> TableWriter<'a> {
         Ok(new_key)
     }
 
-    /// Tries to write an update as deltas on the `counters` columns. Returns `false` if a counter
-    /// is NULL, or if a value or an amount is so large that concurrent deltas could overflow the
-    /// column.
+    /// Tries to write an update as deltas (increments) to the columns at the positions `counters`.
+    /// Returns `false` if one of these columns is NULL, or if its value or increment is so large
+    /// that concurrent deltas could overflow the column.
     pub fn add(
         &self,
         key: &Bytes,
@@ -504,8 +508,8 @@ impl<'a> TableWriter<'a> {
         crate::row_versions::is_own(self.env, &stored)
     }
 
-    /// Queues parent checks for this table's foreign keys. If `changed` is given, only for keys
-    /// with a changed column.
+    /// Queues, for each foreign key of this table, a check that the referenced row exists. If
+    /// `changed` is given, skips the foreign keys whose columns did not change.
     fn queue_outgoing(
         &self,
         changed: Option<&[bool]>,

@@ -71,10 +71,10 @@ impl<'a> Grouping<'a> {
         }
     }
 
-    /// Whether `error` marks its group as failed instead of failing the statement. This applies to
-    /// the error classes that input values can cause: data exceptions, domain violations, unknown
-    /// names and unsupported arguments. Cancellation and lack of resources still fail the
-    /// statement.
+    /// Whether `error` should mark only its group as failed, instead of failing the statement. If
+    /// `marks_failed_groups` is set, this holds for the errors that input values can cause: data
+    /// exceptions, domain violations, unknown names and unsupported arguments. Cancellation and
+    /// lack of resources always fail the statement.
     pub(super) fn marks(&self, error: &SqlError) -> bool {
         self.marks_failed_groups
             && matches!(error.sqlstate().get(..2), Some("22" | "23" | "3F" | "42" | "0A"))
@@ -190,8 +190,9 @@ fn spill_groups(
     Ok(())
 }
 
-/// If any group has spilled inputs to disk, spills all inputs that are still in memory too, because
-/// the final merge reads only from disk.
+/// Prepares the groups for computing their results. If any group has spilled aggregate inputs to
+/// disk, this spills all inputs that are still in memory too, because the final merge reads only
+/// from disk.
 fn complete_runs(
     groups: &mut [Group],
     aggregates: &[Aggregate],
@@ -233,8 +234,8 @@ fn grow(
     }
 }
 
-/// Returns a mask with one bit per key, set if the key is not in the grouping set. The first key
-/// has the highest bit.
+/// Returns a mask with one bit per grouping key. The bit is 1 if the key is not in the grouping set
+/// `set`. The first key has the highest bit.
 fn grouping_mask(keys: usize, set: &[usize]) -> i32 {
     (0..keys).fold(0, |mask, key| (mask << 1) | i32::from(!set.contains(&key)))
 }
@@ -289,7 +290,7 @@ impl Table {
         self.overflow.get_or_insert_with(|| Partitions::new(self.depth))
     }
 
-    /// Adds a row to its group in one grouping set.
+    /// Aggregates `row` into the group that has its `keys` in grouping set number `set`.
     fn add(
         &mut self,
         grouping: &Grouping<'_>,
@@ -326,7 +327,7 @@ impl Table {
         self.insert_grown(group, bytes + grown)
     }
 
-    /// Merges a partial group from a helper thread.
+    /// Merges into this hash table a group that a helper thread has partially aggregated.
     fn merge(
         &mut self,
         grouping: &Grouping<'_>,

@@ -60,7 +60,8 @@ impl AggregateCall {
         self.accumulator.state()
     }
 
-    /// Merges the partial state of later rows. Returns the state's growth in bytes.
+    /// Merges into this aggregate a partial `state` that was computed from later input rows.
+    /// Returns the number of bytes by which the aggregate's own state grew.
     pub fn merge(&mut self, state: &[Datum], session: &dyn EvalContext) -> SqlResult<usize> {
         self.accumulator.merge(session, state)?;
         Ok(self.grown())
@@ -71,7 +72,8 @@ impl AggregateCall {
         size.saturating_sub(std::mem::replace(&mut self.size, size))
     }
 
-    /// Adds a row. Returns the state's growth in bytes.
+    /// Adds an input row to the aggregate. Returns the number of bytes by which the aggregate's
+    /// state grew.
     pub fn add(
         &mut self,
         aggregate: &Aggregate,

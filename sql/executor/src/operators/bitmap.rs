@@ -21,15 +21,15 @@ use crate::node::BATCH_ROWS;
 use crate::ranges::{KeyRange, index_ranges, whole};
 use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix_of};
 
-/// The estimated memory overhead of storing one candidate row's key as a `Bytes`.
+/// The estimated memory overhead, in bytes, of each row key that a bitmap scan keeps as a `Bytes`.
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
 
 /// A set of rows, as their sorted row keys without the table prefix. `None` means all rows of the
 /// table.
 type Rows = Option<Vec<Bytes>>;
 
-/// Returns the keys of a bitmap scan's candidate rows in order, and the reservation for their
-/// memory.
+/// Runs the index lookups of a bitmap scan. Returns the sorted keys of the rows that may match, and
+/// the memory reservation that accounts for those keys.
 pub(crate) fn bitmap_ranges(
     scan: &Scan,
     source: &BitmapSource,
@@ -107,7 +107,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The rows in ranges of a B-tree or hash index.
+    /// Returns the keys of the rows that a B-tree or hash index finds for the range `conditions`.
     fn ranges(&mut self, index: usize, conditions: &[IndexRange]) -> SqlResult<Rows> {
         let index = self.codec.index(index)?;
         let ranges = match conditions.is_empty() {
@@ -183,7 +183,8 @@ impl Reader<'_> {
                 other => others.push(other),
             }
         }
-        // Intersect the lists that were read completely first, and among those the shortest first.
+        // Intersect the lists of matching rows in this order: fully read lists before partly read
+        // ones, and shorter lists before longer ones.
         first.sort_by_key(|(_, posting)| (!posting.complete, posting.rows.len()));
         let mut found: Rows = None;
         for (start, posting) in first {
@@ -234,8 +235,9 @@ impl Reader<'_> {
         self.postings(start.clone(), &start, wanted)
     }
 
-    /// Reads the row keys of the index entries from `start` up to and including those whose keys
-    /// begin with `last`. May stop after `wanted` rows.
+    /// Reads index entries and returns the keys of the rows that they point to. Reading begins at
+    /// the key `start`, and ends after the last entry whose key has the prefix `last`. It may stop
+    /// early, after `wanted` rows.
     fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
         let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
         self.entries((start, end.into()), wanted, false)
@@ -288,7 +290,7 @@ fn sorted(mut rows: Vec<Bytes>) -> Vec<Bytes> {
     rows
 }
 
-/// Intersects two sorted lists.
+/// Intersects two sorted lists of row keys. `None` stands for all rows.
 fn intersection(left: Rows, right: Rows) -> Rows {
     let (left, right) = match (left, right) {
         (Some(left), Some(right)) => (left, right),

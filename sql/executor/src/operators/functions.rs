@@ -307,8 +307,8 @@ impl ProjectSetState {
 }
 
 impl Expansion {
-    /// Returns the next row. The longest set determines the number of rows, and shorter sets are
-    /// padded with NULL.
+    /// Returns the next row, with the next value of each set-returning function. The function with
+    /// the most values determines the number of rows, and the others are padded with NULL.
     fn next(&mut self, items: &[ProjectSetItem], context: &Context) -> SqlResult<Option<Row>> {
         let mut values = vec![Datum::Null; items.len()];
         let mut any = false;

@@ -21,10 +21,11 @@ use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
-/// The minimum estimated number of right (build side) rows for which the join filters the right
-/// side by the left side's keys.
+/// If the right (build) side of a hash join is estimated to have more rows than this, the join
+/// considers filtering that side by the keys of the left side.
 const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
-/// The maximum number of left rows buffered to filter the build side.
+/// The maximum number of left rows that a hash join buffers in order to filter the right (build)
+/// side by their keys.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
 
 pub struct HashJoinState {
@@ -59,14 +60,16 @@ enum Probe {
     Nothing,
 }
 
-/// A left and a right spill partition with the same hash bits, which have yet to be joined.
+/// A pair of spill files that has yet to be joined: the left rows and the right rows whose key
+/// hashes fall into the same partition.
 struct PartitionPair {
     left: Option<SpillFile>,
     right: Option<SpillFile>,
     depth: u32,
 }
 
-/// The hash table of the right side. Rows with equal keys form a chain, in input order.
+/// The hash table of the join's right side. Rows with equal keys form a linked list, in input
+/// order.
 struct Table {
     rows: Vec<BuildRow>,
     /// For each distinct join key, the index in `rows` of the first row with that key.
@@ -145,7 +148,7 @@ impl Table {
         }
     }
 
-    /// The first row with these keys.
+    /// Returns the position in `rows` of the first row with this join key.
     fn find(&self, hash: u64, keys: &BorrowedKeys<'_>) -> Option<u32> {
         let equals = |&first: &u32| {
             let first = &self.rows[first as usize];
@@ -155,7 +158,8 @@ impl Table {
     }
 }
 
-/// A row's key values, either in its columns or stored separately.
+/// The join key of a row: either the row with the positions of its key columns, or a separate list
+/// of the key values.
 #[derive(Clone, Copy)]
 enum KeyValues<'a> {
     Columns(&'a [Datum], &'a [usize]),
@@ -353,9 +357,9 @@ impl HashJoinState {
             table.insert(key, row);
             if table.reservation.should_spill() {
                 if work.depth + 1 >= MAXIMUM_PARTITION_DEPTH {
-                    // At the maximum partition depth, keep the rows in memory, up to the hard
-                    // limit. They presumably all have the same key, so further partitioning would
-                    // not separate them.
+                    // The rows have been repartitioned the maximum number of times, and presumably
+                    // all have the same key, so further partitioning would not separate them. Keep
+                    // them in memory, and fail only above the hard memory limit.
                     if table.reservation.exceeds_hard_limit() {
                         return Err(out_of_memory(table.reservation.budget()));
                     }
@@ -478,8 +482,8 @@ fn spill_table(
     Ok(partitions)
 }
 
-/// Builds a filter of the right side's keys, if the join drops unmatched left rows and the left
-/// keys are plain columns.
+/// Builds a Bloom filter of the right side's join keys, with which left rows can be rejected early.
+/// This is possible only if the join drops unmatched left rows and the left keys are plain columns.
 fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
     let drops = matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right);
     if !drops || table.rows.len() > KEYS_MAX.get() {

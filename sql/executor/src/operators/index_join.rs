@@ -49,7 +49,8 @@ struct Round {
     reservation: Reservation,
 }
 
-/// A row or index entry found for the left row at position `left`.
+/// A row or index entry of the join's right side, found by the lookup for the left row at position
+/// `left`.
 struct Found {
     left: usize,
     row: StoredRow,
@@ -181,9 +182,10 @@ fn needs_one_match(join: &IndexJoin) -> bool {
 }
 
 impl Probe {
-    /// Continues the index lookup for one left row. Stops when `round`, the current batch of
-    /// lookups, has `entries` index entries, or when a semi- or anti-join should test the entries
-    /// so far for a match. Returns `true` if the lookup is complete.
+    /// Continues the index lookup for one left row, and adds the entries found to `round`, the
+    /// current batch of lookups. Stops early when `round` has `entries` index entries, or when a
+    /// semi- or anti-join should first test the entries so far for a match. Returns `true` if the
+    /// lookup is complete.
     fn read_more(
         &mut self,
         join: &IndexJoin,

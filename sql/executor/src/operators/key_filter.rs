@@ -50,7 +50,7 @@ impl KeyBloomFilter {
         KeyBloomFilter { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
     }
 
-    /// The list of key hashes, if there were few enough to keep one.
+    /// Returns the exact hashes of all keys. They are kept only if the filter has few keys.
     pub fn few(&self) -> Option<&[u64]> {
         self.few.as_deref()
     }
@@ -65,7 +65,8 @@ impl KeyBloomFilter {
         KeyBloomFilter::bits(hash, self.words.len()).into_iter().all(has)
     }
 
-    /// Whether the filter rejects at least a quarter of the rows, or is still being measured.
+    /// Whether the filter is worth applying: it has rejected at least a quarter of the tested rows,
+    /// or has not yet tested enough rows to tell.
     fn is_selective(&self) -> bool {
         let tested = self.tested.load(Ordering::Relaxed);
         tested < TRIAL_ROWS.get() as u32
@@ -81,7 +82,8 @@ impl KeyBloomFilter {
     }
 }
 
-/// A join's Bloom filter, and the positions of the key columns in the node that receives it.
+/// A hash join's Bloom filter as it is pushed down to a plan node below the join. `columns` are the
+/// positions of the join keys in that node's rows.
 #[derive(Clone)]
 pub struct KeyFilter {
     pub keys: Arc<KeyBloomFilter>,
@@ -89,7 +91,8 @@ pub struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// Maps the filter's columns to those of an input; `None` if the input lacks one of them.
+    /// Returns this filter with its column positions translated by `place`, so that it can be
+    /// applied to an operator's input. Returns `None` if the input lacks one of the columns.
     pub fn through(&self, place: impl Fn(usize) -> Option<usize>) -> Option<KeyFilter> {
         let columns = self.columns.iter().map(|&column| place(column)).collect::<Option<_>>()?;
         Some(KeyFilter { keys: Arc::clone(&self.keys), columns })
@@ -115,7 +118,7 @@ impl KeyFilter {
                 _ => return Ok(true),
             }
         }
-        // NULL equals nothing.
+        // Reject a key that contains NULL, because it cannot equal any join key.
         let passes =
             !values.iter().any(Datum::is_null) && self.keys.may_have(hash_all(values.iter()));
         self.keys.count(passes);

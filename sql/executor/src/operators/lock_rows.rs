@@ -1,4 +1,4 @@
-//! LockRows: FOR UPDATE and FOR SHARE.
+//! The LockRows operator, which implements SELECT … FOR UPDATE and FOR SHARE.
 
 use bytes::Bytes;
 use planner::plan::{LockStrength, LockTarget, LockWait, Plan};
@@ -91,9 +91,10 @@ fn mode_and_class(table: &LockTarget) -> (Mode, ConflictClass) {
     match table.strength {
         LockStrength::Update => (Mode::Update, ConflictClass::Exclusive),
         LockStrength::NoKeyUpdate => (Mode::NoKeyUpdate, ConflictClass::NonKeyUpdate),
-        // FOR SHARE normally uses the conflict class `Delta`, which conflicts with every write
-        // except counter deltas. On a table with delta columns it must conflict with deltas too, so
-        // it uses a stronger class.
+        // FOR SHARE normally registers the conflict class `Delta`, which conflicts with every
+        // concurrent write except a delta (an increment of a `merge = delta` column). If the table
+        // has such columns, FOR SHARE must conflict with deltas too, so it uses the stronger class
+        // `NonKeyUpdate`.
         LockStrength::Share if table.relation.live_columns().any(|one| one.merges_deltas()) => {
             (Mode::Share, ConflictClass::NonKeyUpdate)
         }

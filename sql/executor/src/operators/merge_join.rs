@@ -1,6 +1,7 @@
-//! Merge joins of two sorted inputs, every kind.
+//! Merge joins of two sorted inputs, for every join kind.
 //!
-//! Right rows of one key are held as a group; each left row is compared with the group's key.
+//! The right rows with the same key are buffered as a group, and each left row is compared with
+//! that group's key.
 
 use std::cmp::Ordering;
 
@@ -125,7 +126,7 @@ impl MergeJoinState {
     }
 
     /// Discards the buffered right rows of the current join key. A RIGHT or FULL join first emits
-    /// those that had no match.
+    /// the buffered rows that matched no left row.
     fn flush_group(&mut self, join: &MergeJoin, output: &mut Batch) {
         let rows = std::mem::take(&mut self.group.rows);
         if matches!(join.kind, JoinKind::Right | JoinKind::Full) {

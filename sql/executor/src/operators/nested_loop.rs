@@ -102,7 +102,8 @@ impl NestedLoopState {
                     {
                         output.push(row);
                     }
-                    // For semi- and anti-joins, the first match decides.
+                    // A semi- or anti-join needs no more right rows for this left row once one has
+                    // matched.
                     *matched && !matches!(join.kind, JoinKind::Inner | JoinKind::Left)
                 }
                 None => true,

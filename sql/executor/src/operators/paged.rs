@@ -95,7 +95,8 @@ pub struct Paged<T> {
     file: Option<SpillFile>,
     /// For each page in the spill file, the index of its first element and its offset in the file.
     pages: Vec<(usize, u64)>,
-    /// Decoded pages with their first positions, most recently used first.
+    /// A cache of decoded pages, most recently used first. Each page is stored with the list
+    /// position of its first element.
     cache: Mutex<VecDeque<(usize, Arc<[T]>)>>,
     len: usize,
 }

@@ -30,7 +30,8 @@ use crate::rows::RowCodec;
 /// A parallel scan is split into this many parts per thread, which is enough to balance the load
 /// when parts differ in size.
 const PARTS_PER_THREAD: usize = 16;
-/// The maximum size of the batches that helpers read ahead.
+/// The maximum total size, in bytes, of the batches that the helper threads of a parallel scan read
+/// ahead.
 const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
 /// A batch of a parallel scan ends once its rows take this many bytes.
 const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
@@ -39,7 +40,8 @@ const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
 /// A batch ends after this many examined rows, so that a selective filter does not delay
 /// cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(32 << 10, 1..=16);
-/// The interval of cancellation checks while the statement waits for a helper.
+/// How often a statement checks for cancellation while it waits for a helper thread of a parallel
+/// scan.
 const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Decodes and filters the stored rows of a scan.
@@ -47,16 +49,18 @@ const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct RowReader {
     pub codec: Arc<RowCodec>,
     pub columns: Arc<[ScanColumn]>,
-    /// The key filters pushed down by parent joins.
+    /// Bloom filters of join keys, pushed down by hash joins above this scan. Rows that fail one
+    /// are discarded.
     pub key_filters: Arc<[KeyFilter]>,
     /// The partial aggregation to apply to each batch.
     pub partial: Option<Arc<PartialProgram>>,
 }
 
-/// A batch queued by a helper.
+/// A batch of results that a helper thread of a parallel scan has queued for the statement's
+/// thread.
 pub enum PartBatch {
     Rows(Batch),
-    /// Partial groups, and the number of rows that they summarize.
+    /// Partially aggregated groups, and the number of input rows that they summarize.
     Groups(Vec<PartialGroup>, usize),
 }
 
@@ -71,7 +75,8 @@ struct Read {
 }
 
 impl RowReader {
-    /// Decodes a row; `None` if a key filter rejects it.
+    /// Decodes a stored row. Returns `None` if the Bloom filter of a hash join above the scan
+    /// rejects it.
     #[inline]
     pub fn row(&self, key: &[u8], value: &[u8]) -> SqlResult<Option<Row>> {
         let view = RowView::new(value)?;
@@ -83,7 +88,7 @@ impl RowReader {
         columns_of(&self.columns, &self.codec, &view, key).map(Some)
     }
 
-    /// The next rows of a cursor.
+    /// Reads the next batch of rows from `cursor`.
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<Read> {
         let (mut batch, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
         // Read at most 128 rows between checks of the limits, because a single row can be as large
@@ -118,9 +123,9 @@ pub(crate) fn boxed(error: SqlError) -> Box<dyn Error + Send + Sync> {
 /// The statement's handle to a parallel scan. Dropping it stops the helpers.
 pub struct ParallelScan {
     shared: Arc<Shared>,
-    /// The maximum number of helpers.
+    /// The maximum number of helper threads.
     helpers: usize,
-    /// Reserves the memory for read-ahead.
+    /// The memory reservation for the batches that helper threads read ahead.
     _held: Reservation,
 }
 
@@ -128,8 +133,8 @@ struct Shared {
     reader: RowReader,
     env: Arc<dyn Environment>,
     parts: Vec<Part>,
-    /// The index in `parts` of the part whose batches the statement's thread is currently
-    /// returning.
+    /// The index in `parts` of the part of the scan's key range whose batches the statement's
+    /// thread is currently returning.
     at: AtomicUsize,
     ahead_bytes: AtomicUsize,
     helpers: AtomicUsize,
@@ -163,8 +168,8 @@ impl Part {
 }
 
 impl ParallelScan {
-    /// Continues a scan in parallel. Returns the cursor instead if there are no helpers, memory is
-    /// short, or the scan cannot be split.
+    /// Continues the scan of `cursor` in parallel. Gives the cursor back as `Err` if there are no
+    /// helper threads, memory is short, or the scan cannot be split.
     pub fn start(
         cursor: Box<dyn ScanCursor>,
         reader: &RowReader,

@@ -30,7 +30,8 @@ const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;
 
-/// The parts of an aggregation that helper threads need.
+/// The description of an aggregation, as the helper threads of a parallel scan need it to aggregate
+/// their own batches.
 pub struct PartialProgram {
     keys: Vec<Expr>,
     sets: Vec<Vec<usize>>,
@@ -44,7 +45,7 @@ pub struct PartialProgram {
     is_disabled: AtomicBool,
 }
 
-/// The aggregate states for some of a group's rows.
+/// The partial aggregate states of one group, computed from only some of the group's rows.
 pub struct PartialGroup {
     pub set: usize,
     pub hash: u64,
@@ -54,7 +55,8 @@ pub struct PartialGroup {
 }
 
 impl PartialProgram {
-    /// Returns `None` if partial aggregation is impossible or unlikely to help.
+    /// Prepares the partial aggregation that the helper threads of a parallel scan would run for
+    /// `node`. Returns `None` if partial aggregation is impossible or unlikely to help.
     pub fn of(node: &AggregateNode, context: &Context) -> Option<Arc<PartialProgram>> {
         let is_scan = matches!(&node.input.operator, Operator::Scan(scan) if scan.limit.is_none());
         if !is_scan
@@ -134,8 +136,10 @@ impl PartialProgram {
                 for (call, aggregate) in groups[position].3.iter_mut().zip(grouping.aggregates) {
                     match call.add(aggregate, row, &scope) {
                         Ok(_) => {}
-                        // Give up on this batch and pass its rows on unaggregated. The statement's
-                        // thread then hits the same error and marks the row's group as failed.
+                        // An aggregate failed on this batch, so give up partial aggregation and
+                        // pass the rows on unaggregated. The statement's thread then hits the same
+                        // error, and records it for the row's group instead of failing the
+                        // statement.
                         Err(error) if grouping.marks(&error) => return Ok(None),
                         Err(error) => return Err(error),
                     }
@@ -151,7 +155,8 @@ impl PartialProgram {
 }
 
 impl PartialGroup {
-    /// Flattens the group for spilling: the keys, then each state preceded by its length.
+    /// Converts the group to one row for a spill file: first the group keys, then each aggregate's
+    /// partial state preceded by its length.
     pub fn into_row(self) -> Row {
         let mut row = self.keys;
         for state in self.states {

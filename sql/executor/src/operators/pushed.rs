@@ -1,9 +1,9 @@
 //! Filters that are pushed down into storage.
 //!
-//! A filter is a conjunction of steps. Most steps compare a column with constants or with another
-//! column. They read the encoded row in place and run first, which is safe because they raise no
-//! errors of their own. The other steps are evaluated over a partial row, whose columns are decoded
-//! as needed.
+//! A filter is split into steps, one for each condition of an AND. Most steps compare a column with
+//! constants or with another column. These read the encoded row in place and run first, which is
+//! safe because they raise no errors of their own. The other steps are evaluated over a partial
+//! row, whose columns are decoded as needed.
 
 use std::cmp::Ordering;
 use std::error::Error;
@@ -37,9 +37,11 @@ pub struct PushedProgram {
 
 struct Step {
     condition: Expr,
-    /// The fast form of `condition`, if it can be evaluated without decoding a row.
+    /// Set if `condition` is a simple comparison that can be evaluated on the encoded row, without
+    /// decoding it.
     comparison: Option<Comparison>,
-    /// The scan columns that `condition` reads and that no earlier step has decoded.
+    /// The scan columns that must be decoded for `condition`: those that it reads, except for any
+    /// that an earlier condition of the filter has decoded.
     columns: Vec<usize>,
 }
 
@@ -49,7 +51,7 @@ enum Comparison {
         test: Test,
         right: Operand,
     },
-    /// Equal to one of several values, none of them NULL.
+    /// The test that `operand` equals one of `values`, none of which is NULL.
     InList {
         operand: Operand,
         values: Vec<Datum>,
@@ -63,7 +65,9 @@ enum Operand {
     Parameter(usize),
 }
 
-/// As [`direct::test_of`], plus `=` and `<>` of `char(n)`, whose operands are trimmed.
+/// Like [`direct::test_of`], maps the OID of a comparison function to the comparison that it
+/// performs. It also accepts `=` and `<>` of `char(n)`, whose operands are compared without
+/// trailing blanks.
 fn test_of(function: Oid) -> Option<Test> {
     match function {
         1048 => Some(Test::Equal),
@@ -244,7 +248,8 @@ impl PushedFilter {
         is_small.then_some(ColumnTest { column: position, type_oid, accepted, values })
     }
 
-    /// Evaluates a comparison in place; `None` if it needs the general evaluator.
+    /// Evaluates a comparison on the encoded row, without decoding the row. Returns `None` if the
+    /// comparison needs the general expression evaluator.
     fn compare(&self, comparison: &Comparison, view: &RowView<'_>) -> SqlResult<Option<bool>> {
         match comparison {
             Comparison::Pair { left, test, right } => {
@@ -340,7 +345,7 @@ enum OperandValue<'a> {
 
 enum Order {
     Known(Ordering),
-    /// An operand is NULL.
+    /// The result of the comparison is unknown, because an operand is NULL.
     Unknown,
     Unsupported,
 }

@@ -16,7 +16,7 @@ use crate::spill::{BufferCursor, RowBuffer};
 pub struct RecursiveState {
     start: Node,
     started: bool,
-    /// The recursive step's node for the current iteration.
+    /// The execution state of the query's recursive term, for the current iteration.
     step: Option<Node>,
     next: Option<RowBuffer>,
     seen: KeySet,
@@ -171,7 +171,8 @@ impl MaterializeState {
         if self.complete {
             return buffer.read(&mut self.cursor, BATCH_ROWS.get());
         }
-        // On the first pass, return rows while buffering them.
+        // The buffer is not complete yet, so read from the input, and buffer the rows for later
+        // scans.
         match self.input.next(input, context)? {
             Some(batch) => {
                 for row in &batch {

@@ -1,5 +1,5 @@
-//! A set of rows for `IN (SELECT …)`: a hash table, or a list sorted by hash when that exceeds the
-//! budget.
+//! A set of rows for `IN (SELECT …)`. It is a hash table in memory, or a list on disk that is
+//! sorted by hash if the table would exceed the memory budget.
 
 use types::{Datum, Row, SqlResult};
 
@@ -13,8 +13,9 @@ use crate::spill::SpillFile;
 /// A spilled set is a sorted list of rows on disk. The hash of every `SAMPLE_ROWS`th row stays in
 /// memory, as a sparse index into that list.
 const SAMPLE_ROWS: usize = 32;
-/// The set spills to disk only when its size reaches the memory budget divided by this number, even
-/// if other operators have exhausted the budget. This limits the number of spill files.
+/// The set spills to disk only once its size reaches the memory budget divided by this number. A
+/// smaller set stays in memory even if other operators have exhausted the budget, which limits the
+/// number of spill files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
 
 pub struct RowSetBuilder {
@@ -37,7 +38,8 @@ impl RowSetBuilder {
         }
     }
 
-    /// Adds a row to the set. Its values must already be normalized for use as a hash key.
+    /// Adds a row to the set. Its values must already be normalized for hashing, which removes the
+    /// trailing blanks of `char(n)` values.
     pub fn insert(&mut self, row: Row, context: &Context) -> SqlResult<()> {
         let (bytes, held) = (row_bytes(&row) + 32, &mut self.reservation);
         if self.keys.insert(HashKey::new(row)) {

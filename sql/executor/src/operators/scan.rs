@@ -36,7 +36,8 @@ use crate::rows::{RowCodec, split_entry};
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
 /// A scan becomes parallel after it has examined this many rows.
 const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
-/// Partial groups are passed to the aggregation once this many have accumulated.
+/// A parallel scan passes its partially aggregated groups to the aggregate operator once this many
+/// have accumulated.
 const GROUPS_MAX: Threshold = Threshold::new(1024, 1..=8);
 
 #[derive(Default)]
@@ -47,8 +48,8 @@ pub struct ScanState {
     cursor: Option<Box<dyn ScanCursor>>,
     /// Replaces `cursor` once the scan has become parallel.
     parallel: Option<ParallelScan>,
-    /// Rows examined since the cursor was opened; `None` once the scan will not try to become
-    /// parallel.
+    /// The number of rows examined since the cursor was opened, which decides when the scan becomes
+    /// parallel. `None` once the scan will no longer try to become parallel.
     looked_at: Option<usize>,
     batch_rows: usize,
     expected_rows: Option<usize>,
@@ -60,7 +61,7 @@ pub struct ScanState {
     grouped: usize,
     /// The memory reservation for the row keys that a bitmap scan has collected.
     held: Option<Reservation>,
-    /// The search in an approximate index.
+    /// The state of the nearest-neighbour search, if the scan uses an approximate vector index.
     search: Option<Search>,
     /// Set once a vector search has read the whole index and still found too few rows. The scan
     /// then continues with the table's rows that have no entry in the vector index.
@@ -95,18 +96,20 @@ impl ScanState {
         self.expected_rows = Some(rows);
     }
 
-    /// Makes the helper threads, if any are started, aggregate the rows that they read.
+    /// Sets the partial aggregation that the helper threads apply to the rows that they read, if
+    /// this scan becomes parallel.
     pub fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
         self.partial = Some(Arc::clone(program));
     }
 
-    /// Takes the partial groups produced since the last call, with the number of rows that they
-    /// summarize.
+    /// Returns and clears the partially aggregated groups produced since the last call, and the
+    /// number of input rows that they summarize.
     pub fn partial_groups(&mut self) -> (Vec<PartialGroup>, usize) {
         (std::mem::take(&mut self.groups), std::mem::take(&mut self.grouped))
     }
 
-    /// Adds a parent join's key filter. Rows that fail it may still be returned.
+    /// Adds the Bloom filter of a hash join above this scan. The filter is only an optimization:
+    /// rows that fail it may still be returned.
     pub fn add_key_filter(&mut self, filter: KeyFilter) {
         if !self.started {
             self.key_filters.push(filter);
@@ -344,12 +347,13 @@ pub(crate) fn index_of(scan: &Scan, codec: &RowCodec) -> Option<usize> {
     scan.index.or_else(of_bitmap).or_else(|| if scan.ranges.is_empty() { None } else { of_rows() })
 }
 
-/// Whether the scan reads row keys rather than a secondary index.
+/// Whether the scan reads the table's rows directly, rather than through a secondary index.
 pub(crate) fn reads_rows(scan: &Scan, codec: &RowCodec) -> SqlResult<bool> {
     scan.index.map_or(Ok(true), |position| Ok(codec.index(position)?.primary))
 }
 
-/// Reads rows or entries by their full keys.
+/// Reads `keys` by point lookups and appends the resulting rows to `batch`. The keys are row keys
+/// if `from_rows` is set, and otherwise keys of index entries.
 pub(crate) fn read_points(
     scan: &Scan,
     codec: &RowCodec,

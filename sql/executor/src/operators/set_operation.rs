@@ -1,7 +1,8 @@
-//! UNION, INTERSECT and EXCEPT: rows are counted per side in a hash table.
+//! UNION, INTERSECT and EXCEPT. A hash table counts how often each distinct row occurs in the left
+//! and in the right input.
 //!
 //! Spilling works as in hash aggregation: once the table is full, new rows are partitioned to disk
-//! by hash, tagged with their side.
+//! by hash, each tagged with the input that it came from.
 
 use planner::plan::{Plan, SetKind};
 use types::{Datum, Row, SqlResult};

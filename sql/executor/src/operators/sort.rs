@@ -25,8 +25,9 @@ pub struct SortState {
     input: Input,
     sorted: Option<Sorted>,
     order: Option<SortOrder>,
-    /// For a presorted input, which is sorted in groups of rows with equal leading keys: the first
-    /// row of the next group, already read from the input.
+    /// The first row of the next group, which has already been read from the input. Used only if
+    /// the input is presorted by its leading keys, so that each group of rows with equal leading
+    /// keys is sorted separately.
     ahead: Option<Keyed>,
     input_is_done: bool,
 }
@@ -188,7 +189,8 @@ pub(super) fn write_run(
     writer.finish()
 }
 
-/// Sorts `rows` and moves them to `writer`, each as its keys followed by its columns.
+/// Sorts `rows` and moves them to the spill file `writer`. Each row is written as its sort keys
+/// followed by its columns.
 pub(super) fn append_run(
     rows: &mut Vec<Keyed>,
     order: &SortOrder,

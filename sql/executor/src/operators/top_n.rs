@@ -27,12 +27,13 @@ enum Ready {
     Runs(Box<Runs>),
 }
 
-/// The state of merging the sorted spill files. Together the files may hold more rows than the
-/// limit.
+/// The state of a top-N sort that has spilled to disk and is merging its sorted files. Together the
+/// files may hold more rows than the LIMIT.
 struct Runs {
     merge: RowMerge,
     order: SortOrder,
-    /// The number of rows still to return, not counting ties.
+    /// The number of rows still to return before the LIMIT is reached. Extra rows for WITH TIES do
+    /// not count.
     left: usize,
     with_ties: bool,
     /// For WITH TIES, the last row within the limit.
@@ -123,8 +124,9 @@ impl TopNState {
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
-        // If the input is already sorted by the leading keys, reading can stop once those keys
-        // change after row number `count`.
+        // If the input is already sorted by the leading sort keys, reading can stop early.
+        // `last_group` holds the keys of the `count`th row read, and reading stops at the first
+        // later row with other leading keys.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

@@ -1,5 +1,5 @@
-//! Searches the lists of an approximate index on vectors, nearest first, until it has found enough
-//! rows.
+//! Nearest-neighbour search in an approximate vector index. The index groups rows into clusters
+//! ("lists"), and the search reads the nearest clusters first until it has found enough rows.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -21,11 +21,11 @@ use crate::vector_lists::generations::{State, state_key};
 use crate::vector_lists::{Lists, list_range};
 
 pub struct Search {
-    /// The key ranges of the lists that are not read yet.
+    /// The key ranges of the vector index's clusters that have not been read yet.
     lists: VecDeque<(Bytes, Bytes)>,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// The number of lists at the front of `lists` that must be read even if enough rows have
-    /// already been found.
+    /// The minimum number of further clusters to read from the front of `lists`, even if enough
+    /// rows have already been found.
     least: usize,
     /// The number of rows that the search still has to find.
     wanted: u64,
@@ -88,10 +88,10 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// Queues the index's lists for reading, nearest to `vector` first. The nearest ones, as many
-    /// as the search effort requires, are always read, so they join the first `self.least` lists of
-    /// the queue. The others go to the end of the queue, and are read only if too few rows were
-    /// found.
+    /// Queues the clusters ("lists") of a vector index for reading, nearest to `vector` first. The
+    /// search's effort setting determines how many of the nearest clusters must be read. These are
+    /// inserted among the first `self.least` entries of the queue, which are always read. The
+    /// others go to the end, and are read only if too few rows were found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {
@@ -115,8 +115,8 @@ impl Search {
         matches!(row.get(self.column), Some(Datum::Vector(vector)) if self.class.prepared(vector).is_some())
     }
 
-    /// Fills the empty `batch` with rows from the vector index's next list (one cluster of
-    /// vectors). Returns `false` once enough rows or all lists have been read.
+    /// Fills the empty `batch` with the rows of the vector index's next cluster of vectors. Returns
+    /// `false` once enough rows or all clusters have been read.
     pub fn read_more(
         &mut self,
         scan: &Scan,

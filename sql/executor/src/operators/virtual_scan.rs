@@ -20,7 +20,8 @@ use crate::node::{BATCH_ROWS, Batch};
 /// A system catalog is cached for the rest of the statement only after a scan of it has produced
 /// more than this many rows. A smaller scan is assumed to be a cheap key lookup.
 const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
-/// The catalogs whose rows depend only on the statement's catalog snapshot.
+/// The system catalogs whose rows depend only on the statement's catalog snapshot, and so cannot
+/// change during the statement.
 const STABLE_CATALOGS: [&str; 17] = [
     "pg_attrdef",
     "pg_attribute",
@@ -41,19 +42,21 @@ const STABLE_CATALOGS: [&str; 17] = [
     "pg_type",
 ];
 
-/// The catalogs that a statement has scanned in bulk. An entry is `None` until the second scan
-/// caches the rows.
+/// The system catalogs of which this statement has made a large scan. The first such scan only adds
+/// the entry `None`; the second caches the catalog's rows.
 #[derive(Default)]
 pub struct CachedCatalogs(FastMap<Oid, Option<CachedCatalog>>);
 
 struct CachedCatalog {
     rows: Vec<Row>,
-    /// Hash indexes: for each set of columns, the row positions by hash.
+    /// Hash indexes over the cached rows. Each is a list of columns, and a map from the hash of
+    /// those columns' values to row positions.
     indexes: Vec<(Vec<usize>, FastMap<u64, Vec<usize>>)>,
 }
 
 impl CachedCatalog {
-    /// The positions, ascending, of the rows whose `columns` have one of the `hashes`.
+    /// Returns, in ascending order, the positions of the cached rows whose values in `columns` hash
+    /// to one of `hashes`.
     fn look_up(&mut self, columns: Vec<usize>, hashes: &[u64]) -> Vec<usize> {
         let known = self.indexes.iter().position(|(known, _)| *known == columns);
         let number = known.unwrap_or_else(|| {

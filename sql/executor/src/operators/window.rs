@@ -37,7 +37,7 @@ pub struct WindowState {
     prefix: Option<PartitionPrefix>,
 }
 
-/// The rows read so far of a window partition that has not been read to its end.
+/// The beginning of a window partition: the rows that have been read so far, while more may follow.
 struct PartitionPrefix {
     key: HashKey,
     rows: Paged<Row>,
@@ -169,7 +169,8 @@ impl WindowState {
     }
 }
 
-/// Finds the peer groups of a partition.
+/// Divides the rows of a window partition into peer groups, which are the rows with equal ORDER BY
+/// keys.
 fn find_peer_groups(
     rows: Paged<Row>,
     order_by: &[SortKey],
@@ -245,7 +246,7 @@ fn argument(call: &WindowCall, number: usize, row: &Row, context: &Context) -> S
     }
 }
 
-/// The call's first argument for each row.
+/// Evaluates the first argument of a window function call for each row of the partition.
 fn first_arguments(
     call: &WindowCall,
     partition: &Partition,
@@ -359,7 +360,8 @@ fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResul
     })
 }
 
-/// Evaluates an aggregate's arguments for each row; `None` for rows that it skips.
+/// Evaluates a window aggregate's arguments for each row of the partition. The entry is `None` for
+/// a row that the aggregate skips.
 fn aggregate_inputs(
     call: &WindowCall,
     definition: &AggregateDef,

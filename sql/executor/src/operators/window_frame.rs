@@ -13,10 +13,12 @@ use crate::evaluate::evaluate;
 
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
-/// A partition's rows in order, with their peer groups.
+/// The rows of one window partition in sort order, with their peer groups (rows with equal ORDER BY
+/// keys).
 pub struct Partition {
     pub rows: Paged<Row>,
-    /// The first ORDER BY key of each row, for RANGE offsets.
+    /// The value of the first ORDER BY key for each row. It is used to find the bounds of a RANGE
+    /// frame with an offset.
     pub keys: Paged<Datum>,
     /// For each row, the number of its peer group (the rows with equal ORDER BY keys).
     pub group_of: Paged<usize>,
@@ -35,7 +37,8 @@ impl Partition {
         Ok(*self.starts.get(group)?..*self.starts.get(group + 1)?)
     }
 
-    /// The peer group of a row.
+    /// Returns the positions of the row's peers: the rows that are equal to it under the window's
+    /// ORDER BY.
     pub fn peers(&self, row: usize) -> SqlResult<Range<usize>> {
         self.group(*self.group_of.get(row)?)
     }
@@ -221,7 +224,8 @@ fn offset_of(
     Ok(Offset::Count(usize::try_from(count).unwrap_or(usize::MAX)))
 }
 
-/// Returns the edge of a RANGE frame, at `offset` from the row's key in sort order.
+/// Returns the row position at which a RANGE window frame starts or ends. That boundary lies
+/// `offset` before or after the sort key of `row`.
 fn range_edge(
     partition: &Partition,
     row: usize,
@@ -273,9 +277,9 @@ fn range_edge(
         return Ok(if following { last } else { first });
     };
     if is_nan(&bound) && !is_nan(key) {
-        // The frame's bound is infinity minus infinity, which is NaN. Every number is within an
-        // infinite offset of the key, so the frame covers all keys except NaN, which sorts above
-        // all numbers.
+        // The frame's bound was computed as infinity minus infinity, which is NaN. Every number
+        // lies within an infinite offset of the current row's key, so let the frame cover all rows
+        // except those whose key is NaN. NaN sorts above all numbers.
         let edge = keys.partition_point(first..last, |key| is_nan(key) == partition.descending)?;
         let numbers = if partition.descending { edge..last } else { first..edge };
         return Ok(if is_start { numbers.start } else { numbers.end });

@@ -25,21 +25,23 @@ use crate::environment::ReadRequest;
 
 const STATE: u8 = 2;
 const GENERATION: u8 = 3;
-/// The minimum number of rows for training the centres of a vector index. A smaller table is
-/// searched exactly, because centres trained on so few rows would not fit later data.
+/// The minimum number of rows for computing the cluster centres of a vector index. A smaller table
+/// is searched exactly, because centres from so few rows would not fit later data.
 pub const TRAINING_ROWS_MIN: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The number of the newest generation of centres. The background job moves index entries into
-    /// its lists.
+    /// The number of the vector index's newest generation, which is the set of cluster centres from
+    /// one training. A background job moves the index entries to the clusters of this generation.
     pub current: u32,
-    /// Whether entries of the index's previous generation (its lists before the last retraining)
-    /// still exist.
+    /// Whether the vector index still has entries that are grouped by the cluster centres from
+    /// before its last retraining.
     pub has_previous: bool,
-    /// The number of rows in the table when the current centres were trained.
+    /// The number of rows that the table had when the vector index's current cluster centres were
+    /// computed.
     pub trained_rows: u64,
-    /// The number of entries moved to the current generation, including stale ones.
+    /// The number of index entries that have been moved to the current clusters, including entries
+    /// whose row has since been changed or deleted.
     pub entries: u64,
 }
 
@@ -84,8 +86,8 @@ impl State {
         })
     }
 
-    /// Reads the generations of the vector index that have entries: the current one, then the
-    /// previous one if its entries still exist.
+    /// Reads the vector index's sets of cluster centres ("generations") that still have entries:
+    /// the current set, then the set from the previous training if its entries still exist.
     pub fn generations(
         &self,
         class: VectorClass,

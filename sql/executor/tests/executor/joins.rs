@@ -16,7 +16,8 @@ const KINDS: [JoinKind; 7] = [
     JoinKind::NullAwareAnti,
 ];
 
-/// Evaluates `left.0 = right.0`, and also `left.1 < right.1` if `extra`.
+/// The reference join condition: the first columns of the two rows are equal and, if `extra` is
+/// set, the second column of `left` is less than that of `right`.
 fn matches(left: &Row, right: &Row, extra: bool) -> Option<bool> {
     let both = |place: usize| !left[place].is_null() && !right[place].is_null();
     let equal = both(0).then(|| compare::equal(&left[0], &right[0]));
@@ -89,8 +90,9 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
             for extra in [false, true] {
                 let wanted = sorted(&expected(kind, &left, &right, extra));
                 let env = MemoryEnv::new(budget);
-                // A null-aware hash join treats keys and residual condition separately, so it is
-                // tested without `extra`.
+                // Skip the hash join for NOT IN (`NullAwareAnti`) when there is an `extra` join
+                // condition, because that join applies separate NULL rules to its keys and to its
+                // condition.
                 if kind != JoinKind::NullAwareAnti || !extra {
                     let hash = plan(
                         Operator::HashJoin(Box::new(HashJoin {

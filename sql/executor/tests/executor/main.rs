@@ -1,4 +1,4 @@
-//! Plans executed over in-memory tables.
+//! Tests that execute query plans over in-memory tables.
 
 mod joins;
 mod modifications;

@@ -1,4 +1,5 @@
-//! Writes: constraints, index entries, conflict classes, ON CONFLICT, foreign keys.
+//! Tests of writes: constraints, index entries, the kind of conflict check for each written key, ON
+//! CONFLICT and foreign keys.
 
 use std::sync::Arc;
 
@@ -125,7 +126,9 @@ fn writes_maintain_index_entries() {
     assert_eq!(insert(&target, &rows, &env).expect("valid"), 4);
     assert_eq!((entries(&relation, 2, &env), entries(&relation, 3, &env)), (4, 4));
 
-    // No key column changes: the row gets a non-key update, and its entry in the index on v moves.
+    // This update changes no key column. So the row is written with the conflict class
+    // `NonKeyUpdate`, and its entry in the index on `v` is replaced by two writes without a
+    // conflict check.
     assert_eq!(update(&target, is(0, 1), vec![(2, constant(8))], &env).expect("valid"), 1);
     let classes: Vec<_> = env.writes.lock().iter().map(|write| write.class).collect();
     assert_eq!(classes, vec![Some(ConflictClass::NonKeyUpdate), None, None]);
@@ -209,7 +212,7 @@ fn constraint_errors_match_postgres() {
     assert_eq!(error.sqlstate(), "23505");
     let error = insert(&target, &[ints(&[2, 10, 7])], &env).unwrap_err();
     assert_eq!(error.fields().constraint.as_deref(), Some("t_u_key"));
-    // Two rows of one statement are duplicates too.
+    // Two rows that one statement inserts with the same unique key also violate the constraint.
     let twice = [ints(&[5, 50, 7]), ints(&[6, 50, 7])];
     assert_eq!(insert(&target, &twice, &env).unwrap_err().sqlstate(), "23505");
     let null = [vec![Datum::Null, Datum::Int4(1), Datum::Int4(1)]];
@@ -224,7 +227,7 @@ fn constraint_errors_match_postgres() {
         condition: call(&LESS, column(1), column(2)),
     });
     assert_eq!(insert(&checked, &[ints(&[8, 2, 1])], &env).unwrap_err().sqlstate(), "23514");
-    // A check that returns NULL passes.
+    // A CHECK constraint that evaluates to NULL counts as satisfied.
     let unknown = vec![Datum::Int4(8), Datum::Null, Datum::Int4(1)];
     assert_eq!(insert(&checked, &[unknown], &env).expect("valid"), 1);
 }
@@ -388,7 +391,7 @@ fn parent_delete_runs_referential_action() {
 }
 
 #[test]
-fn set_default_action_checks_the_new_parent() {
+fn on_delete_set_default_requires_default_to_reference_existing_row() {
     let (parent, mut child, env) = populated(ReferentialAction::SetDefault);
     child.defaults.push((1, constant(2)));
     env.targets.lock().insert(6001, Arc::new(child.clone()));
@@ -396,7 +399,8 @@ fn set_default_action_checks_the_new_parent() {
     env.end_statement();
     let wanted = [ints(&[10, 2]), ints(&[11, 2]), ints(&[12, 2])];
     assert_eq!(shown(&stored(&child.relation, &env)), shown(&wanted));
-    // The default refers to the parent that is being deleted.
+    // The delete must fail, because the child column's default value references the very parent row
+    // that is being deleted.
     let error = delete(&parent, is(0, 2), &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");
 }

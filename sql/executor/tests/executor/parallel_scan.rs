@@ -123,8 +123,8 @@ fn probe_side_key_filter_preserves_join_results() {
         let rows: Vec<types::Row> = wanted.iter().map(|&key| ints(&[key])).collect();
         let mut left = scan(&relation, Direction::Ascending, None);
         if nested {
-            // Insert a semi-join that keeps all rows. The join above it must then push its key
-            // filter through this semi-join to reach the scan.
+            // Add a semi-join that keeps all rows. The join above must then push its Bloom filter
+            // of keys through this semi-join to reach the scan.
             let keys: Vec<types::Row> = (0..ROWS / 2).map(|key| ints(&[key])).collect();
             left = plan(
                 Operator::HashJoin(Box::new(HashJoin {
@@ -150,7 +150,8 @@ fn probe_side_key_filter_preserves_join_results() {
         found.len()
     };
     for nested in [false, true] {
-        // Each key matches two rows, except 70,000, which matches none. Key 3 appears twice.
+        // Each key of the right input matches two left rows, except 70,000, which matches none. The
+        // right input contains the key 3 twice.
         assert_eq!(join(JoinKind::Inner, nested), 8);
         assert_eq!(join(JoinKind::Semi, nested), 6);
         assert_eq!(join(JoinKind::Right, nested), 9);
@@ -184,8 +185,8 @@ fn build_side_key_filter_preserves_join_results() {
     assert_eq!(count(JoinKind::Full), ROWS as usize + 3);
 }
 
-/// An aggregation over the first `keys` columns, with two sums of the next column. `filter` applies
-/// to the first sum.
+/// Builds an aggregation plan that groups by the first `keys` columns and sums the next column
+/// twice. `filter` applies only to the first sum.
 fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) -> Plan {
     let mut sum = sum_of(keys);
     sum.filter = filter;

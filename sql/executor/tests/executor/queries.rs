@@ -1,4 +1,5 @@
-//! Subqueries, WITH, set-returning functions, index joins, point lookups and suspended queries.
+//! Tests of subqueries, WITH, set-returning functions, index joins, point lookups, and queries that
+//! are suspended between batches.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -287,7 +288,7 @@ fn index_joins_match_reference_implementation() {
 }
 
 #[test]
-fn added_column_reads_missing_value_in_old_rows() {
+fn rows_written_before_add_column_read_the_column_default() {
     let before = Arc::new(table(
         5200,
         "t",

@@ -152,7 +152,7 @@ fn sql_statements_run_end_to_end() {
 }
 
 #[test]
-fn spilled_windows_not_in_and_ordered_aggregates_match_in_memory() {
+fn spilling_preserves_results_of_windows_ordered_aggregates_and_not_in() {
     let (large, tiny) = (Catalog::new(), Catalog::with_budget(24_000));
     let rows = "(SELECT g AS id, nullif(g * 7 % 500, 3) AS a, 'v' || g * 13 % 1700 AS b \
                 FROM generate_series(1, 3000) g) r";

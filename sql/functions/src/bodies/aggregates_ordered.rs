@@ -101,8 +101,9 @@ impl Accumulator for Percentile {
     }
 }
 
-/// The most frequent value; the first one wins a tie. The input is sorted, so counting runs is
-/// enough.
+/// The state of the aggregate `mode()`, which returns the most frequent value, or the first of
+/// several equally frequent ones. The input is sorted, so it is enough to count consecutive equal
+/// values.
 #[derive(Default)]
 pub(super) struct Mode {
     best: Datum,
@@ -147,8 +148,9 @@ pub(super) enum RankFunction {
     CumulativeDistribution,
 }
 
-/// Ranks the hypothetical row (the direct arguments) among the aggregated rows. The first argument
-/// gives the sort order; see [`column_orders`].
+/// The state of a hypothetical-set aggregate such as `rank(x) WITHIN GROUP (…)`. It ranks the
+/// hypothetical row, given by the direct arguments, among the aggregated rows. The first argument
+/// encodes the sort order; see [`column_orders`].
 pub(super) struct Hypothetical {
     place: RankFunction,
     orders: i64,
@@ -157,8 +159,9 @@ pub(super) struct Hypothetical {
     bytes: usize,
 }
 
-/// Encodes the sort order of a hypothetical-set aggregate for its first argument. Each column has
-/// two bits: descending, and NULLS FIRST.
+/// Encodes the WITHIN GROUP sort order of a hypothetical-set aggregate as one integer, which is
+/// passed as the aggregate's first argument. Each column has two bits: one for DESC and one for
+/// NULLS FIRST.
 pub fn column_orders(columns: impl Iterator<Item = (bool, bool)>) -> i64 {
     columns.enumerate().fold(0, |orders, (index, (descending, nulls_first))| {
         orders | (i64::from(descending) | i64::from(nulls_first) << 1) << (2 * index.min(31))

@@ -77,7 +77,8 @@ impl Accumulator for NumericVariance {
             return Ok(Datum::Numeric(Numeric::nan()));
         }
         let rows = Numeric::from(self.rows);
-        // n·Σx² − (Σx)². The arithmetic is exact, so the result is never negative.
+        // Compute n·Σx² − (Σx)², the numerator of the variance. The arithmetic is exact, so the
+        // result is never negative.
         let spread = rows.mul(&self.squares)?.sub(&self.sum.mul(&self.sum)?)?;
         if spread.signum() <= 0 {
             return Ok(Datum::Numeric(Numeric::zero()));

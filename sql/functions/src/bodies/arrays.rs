@@ -91,7 +91,7 @@ fn element_of(types: &[Oid], array_position: usize, value: Option<&Array>) -> Oi
         .unwrap_or(oid::TEXT)
 }
 
-/// Fails with 54000 unless the subscript after the dimension's last one fits in an `integer`.
+/// Fails with SQLSTATE 54000 unless the dimension's upper bound plus one fits in an `integer`.
 fn check_bounds(dimension: ArrayDimension) -> SqlResult<()> {
     match dimension.lower.checked_add(dimension.length) {
         Some(_) => Ok(()),
@@ -397,7 +397,7 @@ pub(crate) fn trim_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
         return Ok(array_datum(value.element, Vec::new(), Vec::new()));
     }
     dimensions[0].length = kept;
-    // The result is a slice, so its lower bounds are 1.
+    // Reset the lower bounds to 1, because `trim_array` returns an array slice.
     dimensions.iter_mut().for_each(|dimension| dimension.lower = 1);
     let per_row = value.elements.len() / length as usize;
     let elements = value.elements[..per_row * kept as usize].to_vec();

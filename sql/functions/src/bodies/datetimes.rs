@@ -395,7 +395,8 @@ fn six_fields(arguments: &[Datum]) -> SqlResult<i64> {
     )
 }
 
-/// `AT TIME ZONE interval`: hours and minutes east of UTC.
+/// Converts the interval in `AT TIME ZONE interval` to a time zone with that fixed offset east of
+/// UTC.
 fn interval_zone(value: &Interval) -> SqlResult<Zone> {
     if value.months != 0 || value.days != 0 {
         return Err(crate::bodies::arguments::invalid_parameter(
@@ -416,7 +417,8 @@ fn seconds_to_timestamptz(seconds: f64) -> SqlResult<Datum> {
         let bound = if seconds > 0.0 { i64::MAX } else { i64::MIN };
         return Ok(Datum::TimestampTz(bound));
     }
-    // The range of `timestamptz`, in seconds since the Unix epoch.
+    // Reject a value outside the range of `timestamptz`. The bounds are in seconds since the Unix
+    // epoch.
     if !(-210_866_803_200.0..9_224_318_016_000.0).contains(&seconds) {
         return Err(SqlError::new(
             sqlstate::DATETIME_FIELD_OVERFLOW,

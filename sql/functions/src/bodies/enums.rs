@@ -4,7 +4,7 @@ use types::{Array, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::context::EvalContext;
 
-/// Sort positions of the type's labels, in order.
+/// Returns the sort position of each label of the enum type, in ascending order.
 fn positions(context: &dyn EvalContext, types: &[Oid]) -> SqlResult<Vec<f32>> {
     let labels = types.iter().find_map(|&argument| context.enum_labels(argument));
     let labels = labels.ok_or_else(|| {

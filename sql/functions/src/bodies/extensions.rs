@@ -222,9 +222,10 @@ pub(crate) fn uuid_generate_v5(_: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     name_based_uuid(arguments, 5)
 }
 
-/// A time-based UUID with a random multicast address, which reveals nothing about the host.
+/// Generates a version 1 (time-based) UUID. It contains a random multicast MAC address instead of
+/// the real one, so it reveals nothing about the host.
 pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
-    /// From 1582-10-15 to 2000-01-01, in units of 100 nanoseconds.
+    /// The time from the UUID epoch, 1582-10-15, to 2000-01-01, in units of 100 nanoseconds.
     const GREGORIAN: u64 = 131_659_776_000_000_000;
     let mut bytes = [0_u8; 16];
     rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);

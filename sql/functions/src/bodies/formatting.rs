@@ -42,12 +42,12 @@ const WORDS: &[&str] = &[
     "MS", "OF", "RM", "SS", "TZ", "US", "WW", "YY", "D", "I", "J", "Q", "W", "Y",
 ];
 
-/// One piece of a template.
+/// One element of a date and time format string, as used by `to_char` and `to_timestamp`.
 enum Piece<'a> {
-    /// A character outside of quotes.
+    /// A literal character of the template that is not inside double quotes.
     Bare(char),
     Quoted(char),
-    /// `FX`: the input has fixed widths.
+    /// The format modifier `FX`, which says that the fields of the input have fixed widths.
     Fixed,
     Word {
         word: &'static str,
@@ -138,7 +138,7 @@ struct Fields {
     minute: i64,
     second: i64,
     microsecond: i64,
-    /// Days since 2000-01-01; none for an interval.
+    /// The date as days since 2000-01-01; `None` for an interval.
     date: Option<i32>,
     /// Seconds east of UTC and the zone's abbreviation.
     zone: Option<(i32, String)>,
@@ -205,7 +205,8 @@ impl Fields {
         self.date.ok_or_else(invalid_for_interval)
     }
 
-    /// The date, or for an interval the date that has the same year, month and day fields.
+    /// Returns the date of a timestamp. For an interval, returns the date that has the interval's
+    /// years, months and days as its fields.
     fn equivalent_date(&self) -> SqlResult<i32> {
         let (year, month) = match self.month {
             0 => (self.year - 1, 12),
@@ -218,8 +219,8 @@ impl Fields {
         self.date.or_else(of_interval).ok_or_else(invalid_for_interval)
     }
 
-    /// Converts an astronomical year for display: 0 is 1 BC. The years of an interval are
-    /// unchanged.
+    /// Converts a year from astronomical numbering, in which 0 is 1 BC, to the number that is
+    /// displayed. The years of an interval are unchanged.
     fn displayed_year(&self, year: i64) -> i64 {
         if self.date.is_some() && year <= 0 { 1 - year } else { year }
     }
@@ -268,7 +269,8 @@ impl Fields {
     }
 }
 
-/// Formats one template keyword. Also returns the number, if the field can take an ordinal suffix.
+/// Formats the date or time field that the template keyword `word` selects. Also returns the
+/// field's numeric value, if it can take an ordinal suffix such as `th`.
 fn write_word(
     fields: &Fields,
     word: &str,

@@ -13,10 +13,11 @@ use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 use crate::bodies::arguments::{int4, invalid_parameter, out_of_range, scalar_functions, text};
 use crate::context::EvalContext;
 
-/// The longest argument of `levenshtein`, in characters, and of `metaphone`, in bytes.
+/// The maximum length of an argument of `levenshtein` (in characters) or `metaphone` (in bytes).
 const MAXIMUM_LENGTH: usize = 255;
 
-/// An upper-case word with a cursor. Positions outside the word read as a space.
+/// An upper-case word with a cursor, as the phonetic algorithms scan it. Reading a position outside
+/// the word returns a space.
 struct Letters {
     bytes: Vec<u8>,
     at: isize,
@@ -45,14 +46,14 @@ impl Letters {
         self.has(-self.at, alternatives)
     }
 
-    /// The number of letters after the cursor.
+    /// The number of letters after the one at the cursor.
     fn remaining(&self) -> isize {
         self.bytes.len() as isize - self.at - 1
     }
 }
 
-/// The distance between the first two arguments; the next three are the costs of insertion,
-/// deletion and substitution.
+/// Computes the Levenshtein distance between the first two arguments. Three optional further
+/// arguments give the costs of an insertion, a deletion and a substitution.
 fn distance(arguments: &[Datum]) -> SqlResult<i32> {
     let cost = |position| if arguments.len() > 4 { int4(arguments, position) } else { Ok(1) };
     let [insertion, deletion, substitution] = [cost(2)?, cost(3)?, cost(4)?].map(i64::from);
@@ -88,7 +89,8 @@ fn bounded_distance(arguments: &[Datum]) -> SqlResult<i32> {
     Ok(if bound < 0 || is_empty { found } else { found.min(bound.saturating_add(1)) })
 }
 
-/// A letter and three digits, or the empty string if the word has no letter.
+/// Returns the Soundex code of `word`: a letter and three digits, or the empty string if the word
+/// has no letter.
 fn soundex_code(word: &str) -> String {
     const DIGITS: &[u8; 26] = b"01230120022455012623010202";
     let digit = |byte: u8| match byte.to_ascii_uppercase() {

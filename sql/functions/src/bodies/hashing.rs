@@ -13,7 +13,8 @@ fn mix([mut a, mut b, mut c]: [u32; 3]) -> [u32; 3] {
         c = c.wrapping_add(b);
         b = b.wrapping_sub(a) ^ a.rotate_left(second);
         a = a.wrapping_add(c);
-        // The three words change places after each half round.
+        // Rotate the three state words, so that the next half of the mixing round applies the same
+        // steps to them in other roles.
         (a, b, c) = (c, a, b);
     }
     [a, b, c]
@@ -56,7 +57,8 @@ fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let rest = chunks.remainder();
     state[0] = state[0].wrapping_add(word(&rest[..rest.len().min(4)]));
     state[1] = state[1].wrapping_add(word(rest.get(4..rest.len().min(8)).unwrap_or_default()));
-    // The lowest byte of the last word is reserved for the length.
+    // Shift the remaining input bytes up by one byte, because the hash algorithm reserves the
+    // lowest byte of the last word for the input's length.
     state[2] = state[2].wrapping_add(word(rest.get(8..).unwrap_or_default()) << 8);
     let [_, high, low] = finish(state);
     u64::from(high) << 32 | u64::from(low)
@@ -171,7 +173,7 @@ fn hash_jsonb(value: &Json, seed: u64) -> u64 {
         Json::Array(items) if items.is_empty() => seed,
         Json::Object(pairs) if pairs.is_empty() => seed,
         Json::Array(_) | Json::Object(_) => add_json(0, value, seed),
-        // PostgreSQL stores a scalar as an array of one element.
+        // Hash a scalar as an array of one element, because PostgreSQL stores it that way.
         Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
             add_json(JSONB_ARRAY, value, seed)
         }

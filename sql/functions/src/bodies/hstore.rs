@@ -28,7 +28,7 @@ fn string(value: &Datum) -> Option<&str> {
     if let Datum::Text(text) = value { Some(text) } else { None }
 }
 
-/// The second argument's elements that are not NULL.
+/// Returns the non-NULL elements of the array that is the second argument.
 fn keys(arguments: &[Datum]) -> SqlResult<impl Iterator<Item = &str>> {
     Ok(array(arguments, 1)?.elements.iter().checked().filter_map(string))
 }

@@ -114,7 +114,7 @@ fn array_value(context: &dyn EvalContext, value: &Array, depth: usize) -> SqlRes
     level(context, value, 0, &mut value.elements.iter(), depth)
 }
 
-/// How `json` text is laid out.
+/// Whether generated `json` text contains line breaks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
     Compact,
@@ -198,7 +198,8 @@ fn field_name(names: Option<&[String]>, position: usize) -> String {
     named.cloned().unwrap_or_else(|| format!("f{}", position + 1))
 }
 
-/// `row_to_json` and `array_to_json` with the second argument, which requests line breaks.
+/// Implements the two-argument forms of `row_to_json` and `array_to_json`. The second argument says
+/// whether to add line breaks.
 fn laid_out(context: &dyn EvalContext, arguments: &[Datum], types: &[Oid]) -> SqlResult<Datum> {
     let layout = if boolean(arguments, 1)? { Layout::Lines } else { Layout::Compact };
     let mut out = String::new();

@@ -61,7 +61,8 @@ impl<'a> Value<'a> {
         Err(invalid_parameter(format!("cannot call {function} on {what}")))
     }
 
-    /// Looks up the object's member for each field, by name.
+    /// Returns, for each of `fields`, the member of this JSON object that has the field's name, if
+    /// there is one.
     fn members(self, fields: &[Field]) -> SqlResult<Vec<Option<Value<'a>>>> {
         self.expect(Shape::Object, "populate_composite")?;
         let names = fields.iter().checked().map(|field| &field.0);
@@ -122,8 +123,8 @@ fn expected_array(key: &str) -> SqlError {
         .hint(format!("See the value of key \"{key}\"."))
 }
 
-/// Converts a JSON value to a datum of the field's type. `base` supplies the fields that a nested
-/// object omits.
+/// Converts a JSON value to a datum of the field's type. If the field is a record, any of its
+/// fields that the JSON object omits are taken from `base`.
 fn converted(
     context: &dyn EvalContext,
     value: Value<'_>,
@@ -162,8 +163,8 @@ fn converted(
     }
 }
 
-/// The dimensions and elements of nested arrays. The first element decides how many dimensions
-/// there are.
+/// Flattens nested JSON arrays into the dimensions and elements of one SQL array. The nesting depth
+/// of the first element determines the number of dimensions.
 fn flattened<'a>(array: Value<'a>, key: &str) -> SqlResult<(Vec<ArrayDimension>, Vec<Value<'a>>)> {
     let (mut dimensions, mut level) = (Vec::new(), vec![array]);
     while level.first().is_some_and(|first| first.shape() == Shape::Array) {
@@ -226,7 +227,8 @@ fn unknown_row_type(function: &str) -> SqlError {
     )
 }
 
-/// The fields of a row type; those of an anonymous record come from its value.
+/// Returns the fields of `row_type`. An anonymous record type declares no fields, so they are taken
+/// from the record value `base`.
 fn fields_of(
     context: &dyn EvalContext,
     row_type: Oid,
@@ -376,7 +378,8 @@ pub(crate) fn record_rows(
     call.each_record(|record| emit(call.columns(&record)))
 }
 
-/// `json_populate_recordset` in a select list: each row is one value.
+/// Implements `json_populate_recordset` when it is called in a select list. Each result row then
+/// has a single column, which holds the whole record.
 pub(crate) fn populate_recordset(
     context: &dyn EvalContext,
     arguments: &[Datum],

@@ -26,7 +26,8 @@ fn duplicate(key: &str) -> SqlError {
     )
 }
 
-/// `JSON_OBJECT`. The arguments are (ABSENT ON NULL, WITH UNIQUE KEYS, key, value, key, value, …).
+/// Implements `JSON_OBJECT`. The first two arguments are Booleans for the clauses ABSENT ON NULL
+/// and WITH UNIQUE KEYS. The others are alternating keys and values.
 pub(crate) fn object(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -56,7 +57,8 @@ pub(crate) fn object(
     Ok(Datum::text(out))
 }
 
-/// `JSON_ARRAY`. The arguments are (ABSENT ON NULL, value, value, …).
+/// Implements `JSON_ARRAY`. The first argument is a Boolean that is true for ABSENT ON NULL, and
+/// the others are the array's elements.
 pub(crate) fn array(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -105,8 +107,8 @@ fn has_unique_keys(document: &str, depth: usize) -> SqlResult<bool> {
     }
 }
 
-/// `value IS JSON kind [WITH UNIQUE KEYS]`. The arguments are (value, kind or the empty string,
-/// WITH UNIQUE KEYS).
+/// Implements `value IS JSON [kind] [WITH UNIQUE KEYS]`. The arguments are the value, the kind
+/// (such as `array`, or the empty string for any), and a Boolean for WITH UNIQUE KEYS.
 pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let kind_fits = |first: Option<char>| match text(arguments, 1) {
         Ok("array") => first == Some('['),

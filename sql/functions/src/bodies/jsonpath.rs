@@ -23,7 +23,7 @@ thread_local! {
     static CACHE: RefCell<Vec<(Arc<str>, Arc<JsonPath>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Parses a path, using the thread's cache.
+/// Parses a `jsonpath` expression, or returns it from this thread's cache of parsed paths.
 fn parsed(path: &str) -> SqlResult<Arc<JsonPath>> {
     let found = CACHE.with_borrow(|cache| {
         cache.iter().find(|(text, _)| **text == *path).map(|(_, tree)| Arc::clone(tree))
@@ -85,7 +85,8 @@ pub(crate) fn check_patterns(node: &Node) -> SqlResult<()> {
     }
 }
 
-/// The arguments of a call. `silent` suppresses the errors for which [`is_suppressed`] is true.
+/// The arguments of a call of a `jsonb_path_*` function. `silent` suppresses the errors for which
+/// [`is_suppressed`] is true.
 struct Query {
     document: Arc<Json>,
     path: Arc<JsonPath>,

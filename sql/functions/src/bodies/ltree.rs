@@ -22,7 +22,8 @@ fn parsed(text: &str) -> SqlResult<Datum> {
     ltree::validate(text).map(|()| Datum::Ltree(text.into()))
 }
 
-/// The elements of an array, or a single value.
+/// Returns the elements of `value` if it is an array, and otherwise `value` itself as the only
+/// element.
 fn members(value: &Datum) -> SqlResult<&[Datum]> {
     match value {
         Datum::Array(array) if array.dimensions.len() > 1 => {
@@ -42,7 +43,8 @@ const DESCENDANT: Test = |path, other| Ok(is_ancestor(other, path));
 const LQUERY: Test = |path, query| Ok(PathQuery::parse(query)?.matches(path));
 const LTXTQUERY: Test = |path, query| Ok(TextQuery::parse(query)?.matches(path));
 
-/// The first of `paths` that passes the test with any of `others`, or NULL.
+/// Returns the first `ltree` path in `paths` for which `test` holds with at least one of `others`,
+/// or NULL if there is none.
 fn first(paths: &Datum, others: &Datum, test: Test) -> SqlResult<Datum> {
     let others = members(others)?;
     for path in members(paths)? {

@@ -138,7 +138,7 @@ pub(crate) fn float8_numeric(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
     Ok(number(Numeric::from_f64(float8(arguments, 0)?)))
 }
 
-/// The length coercion `numeric(p, s)`.
+/// Coerces a value to the precision and scale of `numeric(p, s)`.
 pub(crate) fn numeric_fit(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     numeric(arguments, 0)?.apply_modifier(int4(arguments, 1)?).map(number)
 }
@@ -274,7 +274,8 @@ fn small_sine(angle: f64) -> f64 {
     (angle * RADIANS_PER_DEGREE).sin() / whole / 2.0
 }
 
-/// The cosine of an angle up to 60 degrees.
+/// The cosine of an angle of at most 60 degrees, scaled so that the results for 0 and 60 degrees
+/// are exact.
 fn small_cosine(angle: f64) -> f64 {
     let whole = 1.0 - (60.0 * RADIANS_PER_DEGREE).cos();
     1.0 - (1.0 - (angle * RADIANS_PER_DEGREE).cos()) / whole / 2.0

@@ -1,5 +1,5 @@
-//! LIKE and ILIKE. `%` is any run of characters, `_` any one, a backslash takes the next character
-//! literally.
+//! LIKE and ILIKE. In a pattern, `%` matches any sequence of characters, `_` matches one character,
+//! and a backslash makes the next character literal.
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
@@ -14,7 +14,8 @@ fn dangling_escape() -> SqlError {
     )
 }
 
-/// The number of bytes that the next `_` matches.
+/// The number of bytes at the start of `value` that the LIKE wildcard `_` matches: one UTF-8
+/// character if `by_characters` is set, and otherwise one byte.
 fn step(value: &[u8], by_characters: bool) -> usize {
     if !by_characters {
         return 1;

@@ -362,7 +362,7 @@ impl Accumulator for RangeAgg {
     }
 }
 
-/// `range_intersect_agg`, of ranges and of multiranges.
+/// The state of the aggregate `range_intersect_agg`, for both ranges and multiranges.
 struct RangeIntersectAgg {
     so_far: Datum,
 }

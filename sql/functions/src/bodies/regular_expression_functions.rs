@@ -59,7 +59,8 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     };
     let mut result = String::from("^(?:");
     let mut escaped = false;
-    // The bracket nesting depth, and the offset in `result` of the outermost bracket's contents.
+    // `brackets` is the current nesting depth of square brackets. `members` is the offset in
+    // `result` at which the contents of the outermost bracket expression start.
     let (mut brackets, mut members) = (0, 0);
     // Counts the separators (the escape character followed by `"`). Two of them enclose the part of
     // the pattern whose match SUBSTRING returns.
@@ -133,7 +134,8 @@ pub(crate) fn similar_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
     similar_pattern(text(arguments, 0)?, escape).map(Datum::text)
 }
 
-/// `substring(value from pattern)`: the first group, or the whole match.
+/// Implements `substring(value from pattern)`. Returns the text that the first capture group
+/// matched, or the whole match if the pattern has no groups.
 pub(crate) fn textregexsubstr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let regex = pattern_of(context, arguments, Flags::default())?;
 
@@ -152,8 +154,8 @@ pub(crate) fn substring_similar(
     textregexsubstr(context, &[arguments[0].clone(), Datum::text(pattern)])
 }
 
-/// Appends the replacement for one match: `\1` to `\9` are groups, `\&` the match, `\\` a
-/// backslash.
+/// Appends the `replacement` text for one match. In that text, `\1` to `\9` stand for capture
+/// groups, `\&` for the whole match, and `\\` for a backslash.
 fn append_replacement(replacement: &str, found: &Match<'_>, out: &mut String) {
     let mut characters = replacement.chars();
     while let Some(character) = characters.next() {
@@ -178,7 +180,8 @@ fn append_replacement(replacement: &str, found: &Match<'_>, out: &mut String) {
     }
 }
 
-/// Replaces the `wanted`-th match (0 for all) at or after byte `start`.
+/// Replaces match number `wanted` of `regex`, or every match if `wanted` is 0. Matches are counted
+/// from the byte offset `start`.
 fn replace(
     context: &dyn EvalContext,
     value: &str,

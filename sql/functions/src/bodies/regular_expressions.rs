@@ -34,11 +34,11 @@ pub(crate) enum Syntax {
     Literal,
 }
 
-/// The options that the flags argument selects.
+/// The options that the `flags` argument of a regular expression function selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Flags {
     pub(crate) ignore_case: bool,
-    /// `.` and `[^…]` do not match a newline.
+    /// Whether a newline is excluded from the characters that `.` and `[^…]` match.
     pub(crate) newline_stops: bool,
     /// `^` and `$` also match at line boundaries.
     pub(crate) newline_anchors: bool,
@@ -90,7 +90,8 @@ pub(crate) fn invalid(reason: &str) -> SqlError {
 
 /// The capacity of each thread's cache of compiled patterns.
 const CACHED_PATTERNS: usize = 64;
-/// The memory limit of a thread's cache, excluding the most recently used pattern.
+/// The memory limit of each thread's cache of compiled patterns. The most recently used pattern
+/// does not count towards it.
 const CACHED_BYTES: usize = 8 << 20;
 const PATTERN_BYTES: usize = 256 << 10;
 

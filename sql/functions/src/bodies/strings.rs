@@ -18,8 +18,8 @@ macro_rules! text_functions {
     )*};
 }
 
-/// Maps each character to one character, as `towlower` does. A character whose lower case has
-/// several characters is unchanged.
+/// Converts text to lower case, one character at a time, as `towlower` does. A character whose
+/// lower case would have several characters is unchanged.
 pub(crate) fn lower_case(value: &str) -> String {
     if value.is_ascii() {
         return value.to_ascii_lowercase();
@@ -201,8 +201,8 @@ pub(crate) fn any_concatenation(
     types: &[u32],
     _: u32,
 ) -> SqlResult<Datum> {
-    // The operand is cast to text, which gives `true` for a boolean where the output function gives
-    // `t`.
+    // Convert each operand as a cast to text would. This matters for a boolean, which the cast
+    // turns into `true` and the type's output function into `t`.
     let part = |index: usize| match &arguments[index] {
         Datum::Bool(value) => Ok(value.to_string()),
         value => crate::input_output::output(context, types[index], value),
@@ -346,7 +346,8 @@ pub(crate) fn rpad_blank(context: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     pad(context, text(arguments, 0)?, int4(arguments, 1)?, " ", false)
 }
 
-/// How many characters `left(value, n)` keeps: a negative `n` drops that many.
+/// Returns the number of characters that `left(value, wanted)` keeps. A negative `wanted` is the
+/// number of characters to drop from the end.
 fn kept_characters(value: &str, wanted: i32) -> usize {
     match usize::try_from(wanted) {
         Ok(wanted) => wanted,
@@ -472,8 +473,8 @@ fn text_array(parts: Vec<Datum>) -> Datum {
     Datum::Array(Array::from_elements(oid::TEXT, parts).into())
 }
 
-/// The parts of `string_to_array`: a NULL delimiter splits into characters, an empty one does not
-/// split.
+/// Splits the text for `string_to_array`. A NULL delimiter splits it into single characters, and an
+/// empty delimiter does not split it at all.
 fn parts_of(arguments: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     if arguments[0].is_null() {
         return Ok(None);

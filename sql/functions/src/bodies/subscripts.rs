@@ -13,7 +13,7 @@ pub(crate) fn jsonb_fetch(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
         .map_or(Datum::Null, |found| Datum::Jsonb(found.clone().into())))
 }
 
-/// `map[key] = value`. A NULL map counts as empty.
+/// Implements the `hstore` assignment `map[key] = value`. A NULL map counts as empty.
 pub(crate) fn hstore_assign(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     match (&arguments[0], super::hstore::from_pair(context, &arguments[1..])?) {
         (_, Datum::Null) => Err(SqlError::new(

@@ -186,7 +186,7 @@ fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
         std::thread::sleep(std::time::Duration::from_secs_f64(left.min(POLL_SECONDS)));
         left -= POLL_SECONDS;
         // Stop early if the clock shows that enough time has passed. Without a session the clock
-        // does not advance, and `left` ends the loop.
+        // does not advance, and the loop ends only when the remaining time, `left`, runs out.
         let passed = context.clock_time().saturating_sub(start) as f64 / 1_000_000.0;
         if passed >= seconds {
             break;
@@ -197,8 +197,8 @@ fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
 
 const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
-/// `pg_size_pretty`: switches to the next unit at 10,240 of the current one, and rounds half away
-/// from zero.
+/// Implements `pg_size_pretty`. It uses the next larger unit once the number reaches 10,240, and
+/// rounds half away from zero.
 fn pretty_size(bytes: i128) -> String {
     let mut value = bytes;
     // After the first division, `value` is twice the size in the current unit. The extra low bit is

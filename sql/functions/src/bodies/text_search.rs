@@ -41,8 +41,8 @@ fn written(value: impl std::fmt::Display) -> SqlResult<Datum> {
     Ok(Datum::text(value.to_string()))
 }
 
-/// Returns the configuration and the remaining arguments. Uses the session's default configuration
-/// if none is `given`.
+/// Splits the arguments of a text search function into the configuration and the other arguments.
+/// If `given` is false, the call has no configuration argument, and the session's default is used.
 fn configured<'a>(
     context: &dyn EvalContext,
     arguments: &'a [Datum],
@@ -112,7 +112,7 @@ configured_functions! {
         headline::of_jsonb(configuration, arguments);
 }
 
-/// The operator that joins the lexemes of one query operand.
+/// The `tsquery` operator that joins the lexemes if one operand of a query yields several.
 #[derive(Clone, Copy)]
 enum Join {
     And,
@@ -129,7 +129,8 @@ fn plain_query(configuration: &Configuration, text: &str, join: Join) -> Query {
     if text.is_empty() { Query::Empty } else { lexized_query(configuration, &plain(text), join) }
 }
 
-/// Normalizes an operand with the configuration's dictionaries and joins the resulting lexemes.
+/// Converts one operand of a text search query to lexemes, using the configuration's dictionaries,
+/// and combines the lexemes with the operator `join`.
 fn lexized_query(configuration: &Configuration, operand: &Operand, join: Join) -> Query {
     let mut whole: Option<Query> = None;
     for (count, word) in configuration.words(&operand.word).enumerate() {
@@ -383,7 +384,8 @@ macro_rules! query_functions {
     )*};
 }
 
-/// Joins two queries. If one is empty, the result is the other.
+/// Combines two `tsquery` values with the operator that `make` builds. If one is empty, returns the
+/// other.
 fn join(
     left: Query,
     right: Query,

@@ -10,8 +10,8 @@ use crate::context::EvalContext;
 use crate::input_output::input;
 
 fn normalized(value: &str, form: &str) -> SqlResult<String> {
-    // Normalization sorts each run of combining marks in one step that cannot be cancelled, so the
-    // length of a run is limited.
+    // Limit the number of consecutive combining marks, because normalization sorts each such
+    // sequence in one step that cannot be cancelled.
     const MAXIMUM_MARKS: usize = 1 << 20;
     let is_base = |next| {
         limits::check();

@@ -21,7 +21,8 @@ use crate::rows::{RowCodec, split_entry};
 /// Rows of the referencing table, each with its key.
 type Children = Vec<(Bytes, Row)>;
 
-/// A search for child rows, through an index or by a full scan.
+/// A search for the rows that reference a given key through a foreign key. It uses an index or a
+/// full scan.
 struct Search<'a> {
     codec: &'a RowCodec,
     /// The index to search, as a position in the relation's index list. Its leading columns are
@@ -66,8 +67,8 @@ pub(super) fn has_children(
     }
 }
 
-/// Whether a pending foreign key check can be skipped because none of its child rows has `values`
-/// any more. Returns `false` if finding that out would need a table scan.
+/// Whether a queued foreign key check can be skipped because none of the referencing rows that it
+/// covers still has the key `values`. Returns `false` if finding that out would need a table scan.
 pub(super) fn is_obsolete(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -83,7 +84,8 @@ pub(super) fn is_obsolete(
     Ok(is_cheap && !has_children(env, child, columns, values, rows)?)
 }
 
-/// Returns the index whose leading columns cover the most of `columns`.
+/// Returns the position of the best index for a search by `columns`: the one with the most leading
+/// columns that are among them.
 fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
     let is_wanted = |attribute: &&Option<usize>| attribute.is_some_and(|at| columns.contains(&at));
     let indexes = codec.relation().indexes.iter().zip(codec.indexes()).enumerate();
@@ -126,7 +128,8 @@ fn lock_found(
     }
 }
 
-/// The rows that refer to the parent's old values.
+/// Finds the rows of the referencing table whose foreign key matches the old values of the changed
+/// parent row.
 pub(super) fn find_children(
     env: &dyn Environment,
     change: &ParentChange,

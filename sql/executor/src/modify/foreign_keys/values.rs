@@ -1,6 +1,5 @@
-//! Values of a foreign key whose referencing and referenced columns have different types.
-//!
-//! They are compared as values of the referenced type.
+//! Converts the values of a foreign key whose referencing and referenced columns have different
+//! types. The values are compared in the type of the referenced column.
 
 use catalog::Column;
 use functions::{BuiltinTypes, CastContext, apply_cast, find_cast, input_output};
@@ -52,7 +51,8 @@ pub(super) fn is_one_to_one(env: &dyn Environment, left: Oid, right: Oid) -> boo
         || family(left) == family(right) && !has_any_padding(left) && !has_any_padding(right)
 }
 
-/// Whether a referencing value matches a referenced one. Each comes with its type.
+/// Whether the foreign key value `child` matches the referenced value `parent`. Each is given as a
+/// value and its type.
 pub(super) fn references(
     env: &dyn Environment,
     child: (&Datum, Oid),
@@ -68,7 +68,8 @@ pub(super) fn references(
     }
 }
 
-/// Converts a cascaded key value as an assignment to the referencing column would.
+/// For ON UPDATE CASCADE, converts the new value of the referenced column `source` as an assignment
+/// to the referencing column `target` would.
 pub(super) fn assigned(
     env: &dyn Environment,
     value: &Datum,

@@ -65,9 +65,10 @@ impl TableWriter<'_> {
         Ok(())
     }
 
-    /// Returns the conflict class for writing an index entry. Unique entries have the exclusive
-    /// class. So do the entries of exclusion constraints, so that the range checks of concurrent
-    /// transactions detect them.
+    /// Returns the conflict class for writing an index entry, which determines the concurrent
+    /// transactions that the write conflicts with at COMMIT. A unique entry is `Exclusive`. So is
+    /// an entry of an exclusion constraint, so that concurrent transactions detect it when they
+    /// check their key ranges. Other entries are not checked.
     fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
         let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
         (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
@@ -89,8 +90,8 @@ impl TableWriter<'_> {
         else {
             return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
         };
-        // A row that conflicts is not inserted. So if the conflict is not in the first unique
-        // index, release the locks on the keys that the row reserved in the indexes checked before.
+        // A row that conflicts is not inserted. So if the conflict is in a later unique index than
+        // the first, release the key locks that were taken while checking the earlier indexes.
         let mut found = None;
         locks.unlock_if(&mut || {
             found = self.first_conflict(row, arbiters)?;
@@ -102,8 +103,8 @@ impl TableWriter<'_> {
     /// Like [`Self::find_conflict`], but also returns the position of the index in which the
     /// conflict was found.
     fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
-        // Indexes are checked in creation order. A deferrable arbiter raises its error only if no
-        // earlier index has a conflict.
+        // Check the indexes in creation order. A deferrable constraint cannot be an ON CONFLICT
+        // arbiter, but that error is raised only if no earlier index has a conflict.
         for (position, index) in self.codec.indexes().iter().enumerate() {
             let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
             if !arbiters.is_empty() && !arbiters.contains(&position) {
@@ -129,7 +130,8 @@ impl TableWriter<'_> {
         Ok(None)
     }
 
-    /// The key of the row that has the same entry in a unique index.
+    /// Returns the key of the existing row, if any, that has the same values as `row` in the unique
+    /// index at `position`.
     fn find_duplicate(&self, position: usize, row: &Row) -> SqlResult<Option<Bytes>> {
         let index = self.codec.index(position)?;
         if index.primary {
@@ -203,7 +205,8 @@ impl TableWriter<'_> {
         index_values(&self.codec, self.target_index(position), position, row, &self.scope)
     }
 
-    /// The entries of a row in an index, with the values of the index's columns.
+    /// Returns the entries that a row has in the index at `position`, and the row's values for that
+    /// index's columns. Returns `None` if a partial index excludes the row.
     pub(super) fn entries(
         &self,
         position: usize,
@@ -217,7 +220,8 @@ impl TableWriter<'_> {
         Ok(Some((self.codec.index_entries(position, &values, row, key, &lists)?, values)))
     }
 
-    /// Writes a new entry, after a duplicate check if it is unique.
+    /// Writes a new index entry. If the entry must be unique, first fails if its key already
+    /// exists.
     pub(super) fn write_entry(
         &self,
         position: usize,
@@ -236,8 +240,8 @@ impl TableWriter<'_> {
         let class = self.class_of(position, &entry);
         match entry.exclusive {
             true => self.write(entry.key, Some(entry.value), class),
-            // Treat the write as an overwrite, because the entry may exist: since the statement
-            // began, a row with the same row key may have been inserted and then deleted.
+            // Write a non-unique entry as an overwrite, because it may already exist: since the
+            // statement began, a row with the same row key may have been inserted and then deleted.
             false => self.overwrite_entry(entry.key, Some(entry.value), class),
         }
     }
@@ -270,9 +274,10 @@ impl TableWriter<'_> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
-            // If the vector changed, write the entry to list 0 again, although the old and new
-            // entries are equal. The background job may have moved the stored entry out of list 0,
-            // into the list for the old vector.
+            // If the row's vector changed, write its index entry again even though the old and new
+            // entries are equal. Writers always put entries in the index's pending list (list 0),
+            // but a background job may have moved the stored entry from there to the cluster of the
+            // old vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])
@@ -281,8 +286,8 @@ impl TableWriter<'_> {
             }
             return self.change_entry(position, before.clone(), after.clone(), &values);
         }
-        // Only an inverted index reaches this point. Its entries for a row are sorted, which allows
-        // a binary search, and they need no uniqueness check.
+        // Only an inverted (`gin`) index reaches this point. The entries of one row are sorted,
+        // which allows a binary search, and they need no uniqueness check.
         let find = |entries: &[IndexEntry], key: &[u8]| {
             entries.binary_search_by(|entry| entry.key[..].cmp(key)).is_ok()
         };

@@ -39,23 +39,26 @@ fn roman(value: &Numeric) -> String {
     out
 }
 
-/// Formats one number. `digits` is its rounded absolute value; `spaces` is the number of leading
-/// digit patterns that it does not fill.
+/// Formats one number for `to_char`. `digits` is the text of its rounded absolute value. `spaces`
+/// is the number of leading digit placeholders in the template that the number is too short to
+/// fill.
 struct Writer<'a> {
     template: &'a NumberTemplate,
     digits: &'a [u8],
     next: usize,
     negative: bool,
     spaces: usize,
-    /// The number of digit patterns processed so far.
+    /// The number of digit placeholders (`9` or `0`) of the template that have been processed so
+    /// far.
     place: usize,
-    /// The index of the last fractional digit that `FM` keeps, or of the decimal point if it keeps
-    /// none.
+    /// Under the modifier `FM`, which drops trailing zeros: the index of the last fractional digit
+    /// to print, or of the decimal point if there is none.
     last_relevant: Option<usize>,
     sign_written: bool,
     anchor: Option<Anchor>,
     brackets: bool,
-    /// Whether the last digit pattern produced a digit. Otherwise a group separator is left blank.
+    /// Whether the most recent digit placeholder of the template printed a digit. If not, a
+    /// thousands separator that follows is left blank.
     in_number: bool,
     out: String,
 }
@@ -65,9 +68,9 @@ impl<'a> Writer<'a> {
         let marks = template.plus || template.minus;
         let brackets = template.brackets && (marks || negative || !template.unfilled);
         let sign_written = if marks {
-            // The usual sign before the digits counts as already written if the template has `MI`
-            // or `SG`, which write the sign at their own position. `PL` writes only a plus, so it
-            // leaves the minus to be written.
+            // Mark the default sign before the digits as already written if the template has `MI`
+            // or `SG`, because those patterns write the sign at their own position. `PL` writes
+            // only a plus sign, so with `PL` alone a minus sign must still be written.
             template.minus || !template.plus
         } else {
             !negative && template.unfilled && template.anchor.is_none()
@@ -152,8 +155,9 @@ impl<'a> Writer<'a> {
             self.out.push('0');
             self.in_number = true;
         } else {
-            // A float has a limited number of significant digits. Beyond them `digits` is
-            // exhausted, so write a NUL character; `run` later truncates the output at that NUL.
+            // A float has a limited number of significant digits. If the template asks for more
+            // digits than `digits` holds, write a NUL character. The method `run` later truncates
+            // the output at that NUL.
             let digit = self.digits.get(self.next).copied().unwrap_or(0);
             if digit == b'.' {
                 if !self.point_is_last() || self.template.unfilled {
@@ -338,7 +342,8 @@ fn write_number(
     }
     let rounded = match float {
         _ if !scaled.is_finite() => scaled,
-        // Round a float from its exact binary value.
+        // Round a float from its exact binary value, rather than from its decimal approximation,
+        // unless the template scales it with `V`.
         Some(Float { value, .. }) if parsed.shift == 0 => format!("{value:.places$}").parse()?,
         _ => scaled.round(places as i32)?,
     };

@@ -43,9 +43,10 @@ struct Read {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
-    /// Spaces and separators are flexible.
+    /// The default mode: spaces and separators in the input need not match the template exactly.
     Free,
-    /// After `FX`: each template character takes one input character.
+    /// The format has the prefix `FX` (fixed format): each character of the template consumes
+    /// exactly one input character.
     Fixed,
     /// The mode of SQL/JSON's `.datetime()`: the input must match the template exactly.
     Standard,
@@ -115,8 +116,8 @@ fn take_digits(rest: &mut &str, word: &str, width: Width) -> SqlResult<(i64, usi
     Ok((number.into(), used))
 }
 
-/// Whether a keyword is a numeric field, which forces an adjacent number before it to a fixed
-/// width.
+/// Whether a template keyword stands for a numeric field. If such a field directly follows another
+/// number, that number must be read with a fixed width.
 fn is_digits(word: &str) -> bool {
     !matches!(
         word,
@@ -186,7 +187,8 @@ fn full_year(year: i64) -> i64 {
 }
 
 impl Read {
-    /// Reads one field. `exact` says that a number must have its full width.
+    /// Parses one date or time field, selected by the template keyword `word`, from the start of
+    /// `rest`. If `exact` is set, a number must have the field's full width.
     fn field(&mut self, rest: &mut &str, word: &str, written: &str, exact: bool) -> SqlResult<()> {
         let digits =
             |rest: &mut &str, characters| take_digits(rest, word, Width { characters, exact });
@@ -455,8 +457,8 @@ fn out_of_field_range(value: &str) -> SqlError {
     )
 }
 
-/// Parses by the rules of SQL/JSON. Returns the date, time and offset east of UTC, each if the
-/// template has it.
+/// Parses a date or time by the rules of SQL/JSON's `.datetime()`. Returns the date, the time and
+/// the offset east of UTC. Each is `None` if the template has no field for it.
 pub(crate) fn read_standard(
     value: &str,
     template: &str,

@@ -3,7 +3,8 @@
 use types::formats::{Formats, LocaleSetting};
 use types::{SqlError, SqlResult, sqlstate};
 
-/// A template pattern or a literal character.
+/// One element of a number format for `to_char` or `to_number`: a pattern such as `9`, or a literal
+/// character.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Node {
     Nine,
@@ -43,11 +44,14 @@ pub(super) struct NumberTemplate {
     pub after: usize,
     /// The number of digit positions after `V`. The value is multiplied by 10 to this power.
     pub shift: usize,
-    /// The digit positions of the first `0` before the decimal point, and of the last `0`.
+    /// `zero_start` is the number of digit placeholders before the template's first `0`, if that
+    /// `0` precedes the decimal point. `zero_end` is the number of digit placeholders up to and
+    /// including the last `0`.
     pub zero_start: Option<usize>,
     pub zero_end: usize,
     pub anchor: Option<Anchor>,
-    /// The number of digit patterns that precede `S` in the template.
+    /// The number of digit placeholders (`9` or `0`) that precede the sign pattern `S` in the
+    /// template.
     pub sign_digits: usize,
     pub unfilled: bool,
     pub point: bool,
@@ -60,7 +64,8 @@ pub(super) struct NumberTemplate {
     multiplied: bool,
 }
 
-/// Pattern keywords in matching order. Each also matches in lower case.
+/// The keywords of a number template, in the order in which they are tried. Each also matches in
+/// lower case.
 const WORDS: [(&str, Word); 20] = [
     (",", Word::Plain(Node::Group)),
     (".", Word::Point),

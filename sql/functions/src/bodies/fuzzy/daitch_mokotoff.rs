@@ -1,5 +1,5 @@
-//! The Daitch-Mokotoff soundex: all codes of six digits that a name has under its possible
-//! pronunciations.
+//! The Daitch-Mokotoff soundex algorithm. It returns one six-digit code for each possible
+//! pronunciation of a name.
 
 use limits::Checked;
 
@@ -9,7 +9,8 @@ const CODE_LENGTH: usize = 6;
 /// and elsewhere.
 type Digits = [&'static str; 3];
 
-/// Letter groups and their pronunciations.
+/// The Daitch-Mokotoff coding chart: groups of letters, and the digits that encode each of their
+/// possible pronunciations.
 const CHART: &[(&str, &[Digits])] = &[
     ("AI AJ AY EI EJ EY OI OJ OY UI UJ UY", &[["0", "1", ""]]),
     ("AU", &[["0", "7", ""]]),
@@ -41,7 +42,8 @@ const CHART: &[(&str, &[Digits])] = &[
     ("SCHD SCHT SD SHD SHT ST SZD SZT ZD ZHD", &[["2", "43", "43"]]),
 ];
 
-/// Maps a character to a letter of the chart. Accented Latin-1 letters lose their accents.
+/// Maps a character to the upper-case letter under which the Daitch-Mokotoff coding chart lists it.
+/// Accented Latin-1 letters lose their accents.
 fn letter(character: char) -> Option<char> {
     const LATIN_1: &[u8; 64] = b"AAAAAAECEEEEIIIIDNOOOOO OUUUUYDSAAAAAAECEEEEIIIIDNOOOOO OUUUUYDY";
     match character {
@@ -53,7 +55,8 @@ fn letter(character: char) -> Option<char> {
     }
 }
 
-/// Consumes the longest letter group at the start of `rest`, and returns its pronunciations.
+/// Consumes the longest letter group of the Daitch-Mokotoff chart at the start of `rest`, and
+/// returns the digits for each of its possible pronunciations.
 fn next_sound(rest: &mut &str) -> Option<&'static [Digits]> {
     limits::check();
     let groups =
@@ -64,15 +67,16 @@ fn next_sound(rest: &mut &str) -> Option<&'static [Digits]> {
     Some(sounds)
 }
 
-/// One way to pronounce the letters so far.
+/// One candidate soundex code, for one possible pronunciation of the letters read so far.
 #[derive(Default, PartialEq)]
 struct Branch {
     code: String,
-    /// The last digit that was coded. The same digit is not appended again unless a sound without a
-    /// code comes in between.
+    /// The last digit appended to the soundex code. An equal digit that follows is dropped, unless
+    /// a sound without digits lies between the two.
     last: Option<char>,
-    /// Whether the previous sound was encoded on the assumption that a vowel follows; `None` at the
-    /// start of the name. This alternative is dropped if the next sound contradicts the assumption.
+    /// Whether this candidate code encoded the previous sound on the assumption that a vowel
+    /// follows; `None` at the start of the name. The candidate is dropped if the next sound
+    /// contradicts the assumption.
     expects_vowel: Option<bool>,
 }
 
@@ -81,9 +85,9 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// Returns this alternative encoding extended by the digits of `sound`, which depend on the
-    /// following sound `next`. Returns `None` if the previous digits were chosen on a wrong
-    /// assumption (`expects_vowel`) about whether `sound` is a vowel.
+    /// Extends this candidate soundex code by the digits for `sound`, which depend on whether the
+    /// following sound `next` is a vowel. Returns `None` if this candidate is ruled out: its
+    /// previous digits assumed that `sound` is a vowel and it is not, or the reverse.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],
@@ -95,8 +99,8 @@ impl Branch {
         Some(Branch { code, last: digits.chars().last(), expects_vowel: Some(is_vowel(next)) })
     }
 
-    /// Adds this alternative encoding to `branches`, unless it is already there. It is placed after
-    /// those with the same code, which keeps the codes in PostgreSQL's order.
+    /// Adds this candidate soundex code to `branches`, unless it is already there. It is placed
+    /// after the candidates with the same digits, which keeps the codes in PostgreSQL's order.
     fn join(self, branches: &mut Vec<Branch>) {
         if !branches.contains(&self) {
             let last = branches.iter().rposition(|other| other.code == self.code);

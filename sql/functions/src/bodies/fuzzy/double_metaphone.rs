@@ -10,7 +10,8 @@ const VOWEL: &str = "A|E|I|O|U|Y";
 /// Beginnings of Dutch and German names.
 const GERMANIC: &str = "VAN |VON |SCH";
 
-/// The primary code, the alternative code, and the number of letters consumed.
+/// The result of one Double Metaphone rule: the text to add to the primary code, the text to add to
+/// the alternative code, and the number of letters consumed.
 type Sound = (&'static str, &'static str, isize);
 
 fn both(code: &'static str, width: isize) -> Sound {
@@ -35,7 +36,8 @@ pub(super) fn encode(word: &str) -> (String, String) {
     (primary, alternative)
 }
 
-/// The number of letters to consume: two if one of `silent` follows, otherwise one.
+/// Returns the number of letters to consume: two if the current letter is followed by one of the
+/// `|`-separated letters in `silent`, and otherwise one.
 fn absorbing(word: &Letters, silent: &str) -> isize {
     1 + isize::from(word.has(1, silent))
 }
@@ -84,7 +86,7 @@ fn sound(word: &Letters, is_slavic: bool) -> Sound {
             ("S", "TS", absorbing(word, "Z"))
         }
         b'Z' => plain("S", "Z"),
-        // PostgreSQL reads these bytes as the Ç and Ñ of Latin-1 in every encoding.
+        // Treat these bytes as the Latin-1 letters Ç and Ñ, as PostgreSQL does in every encoding.
         0xC7 => both("S", 1),
         0xD1 => both("N", 1),
         _ => both("", 1),

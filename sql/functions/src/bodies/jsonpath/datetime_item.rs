@@ -86,8 +86,9 @@ impl DatetimeItem {
         }
     }
 
-    /// Returns `None` if a date is compared with a time. Comparing a value that has a time zone
-    /// with one that has none is an error unless `zones` is true.
+    /// Compares two date or time values. Returns `None` if one is a date and the other a time.
+    /// Comparing a value that has a time zone with one that has none is an error unless `zones` is
+    /// true.
     pub(super) fn compare(
         &self,
         other: &DatetimeItem,

@@ -59,9 +59,10 @@ impl Item<'_> {
     }
 }
 
-/// Three-valued truth; `None` is unknown.
+/// The result of a predicate in three-valued logic. `None` means unknown.
 type Truth = Option<bool>;
-/// Receives an item. Returning `false` stops the evaluation.
+/// A callback that receives each item that a jsonpath expression yields. It returns `false` to stop
+/// the evaluation.
 type Emit<'e, 'a> = &'e mut dyn FnMut(Item<'a>) -> SqlResult<bool>;
 
 /// Whether this is a data exception (SQLSTATE class 22). Such errors are suppressed by the `silent`
@@ -75,7 +76,8 @@ pub(super) struct Evaluation<'a> {
     path: &'a JsonPath,
     document: &'a Json,
     variables: Option<&'a Json>,
-    /// Allows comparing values with and without a time zone, using the session's time zone.
+    /// Whether dates and times with a time zone may be compared with those without one. The
+    /// session's time zone is used for the conversion.
     zones: bool,
     object_ids: ObjectIds<'a>,
 }
@@ -144,7 +146,8 @@ impl<'a> Evaluation<'a> {
         self.path.lax
     }
 
-    /// Emits the items of an expression. A predicate yields one item: true, false or null.
+    /// Evaluates a jsonpath expression and passes each resulting item to `emit`. A predicate yields
+    /// one item: true, false or null.
     fn items(&self, node: &'a Node, scope: &Scope<'a>, emit: Emit<'_, 'a>) -> SqlResult<bool> {
         limits::check();
         self.context.check_interrupts()?;
@@ -249,8 +252,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Applies the remaining steps to an item. `unwrap` allows lax mode to unwrap the item if it is
-    /// an array.
+    /// Applies the remaining accessors of a jsonpath, `steps`, to an item. If `unwrap` is set and
+    /// the item is an array, lax mode may apply them to each element instead.
     fn apply(
         &self,
         item: Item<'a>,
@@ -350,7 +353,8 @@ impl<'a> Evaluation<'a> {
         Ok(true)
     }
 
-    /// Handles a structural error: yields no item in a lenient scope, and fails otherwise.
+    /// Handles a jsonpath structural error, such as a missing key. If `scope.lenient` is set, the
+    /// error is ignored and no item is produced. Otherwise the error is returned.
     fn structural(
         &self,
         scope: &Scope<'a>,
@@ -541,7 +545,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Evaluates a predicate. A suppressible error makes the result unknown.
+    /// Evaluates a jsonpath predicate. If it raises an error of a kind that jsonpath suppresses,
+    /// returns `None`, which means unknown.
     fn truth_or_unknown(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Truth> {
         match self.truth(node, scope) {
             Err(error) if is_suppressed(&error) => Ok(None),
@@ -607,8 +612,9 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Whether `test` holds for any pair of items. A suppressible error in an operand makes the
-    /// result unknown.
+    /// Evaluates a jsonpath predicate: whether `test` holds for some item of `left` paired with
+    /// some item of `right`. If an operand raises an error of a kind that jsonpath suppresses, the
+    /// result is unknown.
     fn each_pair(
         &self,
         left: &'a Node,

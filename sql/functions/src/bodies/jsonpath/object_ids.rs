@@ -7,9 +7,9 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// The spacing of the `.keyvalue()` ids of objects that are not part of the document. Objects in
-/// the document use their byte offsets as ids, and multiples of this number are larger than any
-/// offset.
+/// The `.keyvalue()` id of an object that is not part of the queried document is a multiple of this
+/// number. Objects in the document use their byte offsets as ids, and this number is larger than
+/// any offset.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 
@@ -40,8 +40,9 @@ impl<'a> ObjectIds<'a> {
     }
 }
 
-/// Records the offsets of the objects in `value`, which starts at `at`. Returns the offset of its
-/// end.
+/// Computes the byte offset that each object in `value` would have in PostgreSQL's `jsonb` format,
+/// if `value` started at offset `at`, and records it in `offsets`. Returns the offset at which
+/// `value` ends.
 fn lay_out(value: &Json, at: usize, offsets: &mut Offsets) -> usize {
     limits::check();
     let body = at.next_multiple_of(WORD_BYTES) + WORD_BYTES;

@@ -14,7 +14,8 @@ use super::tree::{Assertion, Direction, Kind, Lookaround, Node, Quantifier, UNBO
 /// The maximum size of the cached DFA states. A DFA that grows larger is discarded and rebuilt on
 /// demand.
 const MAX_DFA_BYTES: usize = 1 << 20;
-/// A transition table has a column for each ASCII character, and one for the end of the text.
+/// The number of columns in the DFA's transition table: one for each ASCII character, and one for
+/// the end of the text.
 const COLUMNS: usize = 129;
 const ACCEPT: u32 = 0;
 
@@ -173,7 +174,7 @@ type State = (Rc<[u32]>, Neighbor);
 struct Dfa {
     states: Vec<State>,
     numbers: HashMap<State, u32>,
-    /// The start states, indexed by [`Neighbor`].
+    /// The DFA's start state for each kind of neighbouring character, indexed by [`Neighbor`].
     starts: [Option<u32>; 4],
     transitions: Vec<[u32; COLUMNS]>,
     non_ascii: HashMap<(u32, char), u32>,
@@ -204,8 +205,8 @@ pub(super) struct Automaton {
     entry: u32,
     scan: Scan,
     dfa: Dfa,
-    /// For each NFA instruction, the value of `steps` when it was last visited. This prevents
-    /// visiting an instruction twice in one step.
+    /// For each NFA instruction, the number of the step (a value of the counter `steps`) in which
+    /// it was last visited. This prevents visiting an instruction twice in one step.
     visited: Vec<u64>,
     steps: u64,
 }
@@ -336,8 +337,8 @@ impl Input<'_> {
         }
     }
 
-    /// Tests whether `node` matches, scanning from `from`. Returns `None` if it does not. Otherwise
-    /// returns a lower bound for the start of the match.
+    /// Tests whether the subpattern `node` matches, scanning from `from`. Returns `None` if it does
+    /// not. Otherwise returns a position at or before the start of the match.
     pub fn find(self, node: &Node, scan: Scan, from: usize) -> Option<usize> {
         let limit = if scan == Scan::Backward { 0 } else { self.text.len() };
         let mut is_found = false;

@@ -1,5 +1,5 @@
-//! Assigns each part of a regular expression its part of an overall match. This sets the capture
-//! groups and verifies back references.
+//! Given a match of a whole regular expression, determines the text that each subpattern matched.
+//! This sets the capture groups and verifies back references.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -11,7 +11,8 @@ use super::tree::{Kind, Node, Preference, Quantifier, UNBOUNDED};
 use crate::bodies::strings::lower_char;
 
 pub(super) type Span = Range<usize>;
-/// A cache that maps the address of a repetition node `x{m,n}` to the node `x{m-1,n-1}`.
+/// A cache of the subpatterns that match all but the last iteration of a repetition. It maps the
+/// address of the node `x{m,n}` to the node `x{m-1,n-1}`.
 pub(super) type Prefixes = RefCell<HashMap<*const Node, Rc<Node>>>;
 
 pub(super) struct Captures<'a> {
@@ -22,8 +23,8 @@ pub(super) struct Captures<'a> {
 }
 
 impl Captures<'_> {
-    /// The positions where `node` can end if it starts at `span.start`, with the preferred one
-    /// last.
+    /// Returns the text positions at which a match of the subpattern `node` can end if it starts at
+    /// `span.start`. The position that its greediness prefers comes last.
     pub fn ends(&self, node: &Node, span: Span) -> Vec<u32> {
         let mut ends = Vec::new();
         self.input.scan(node, Scan::Forward, span.start, span.end, |end| {
@@ -45,8 +46,9 @@ impl Captures<'_> {
         last == Some(span.end)
     }
 
-    /// Sets the capture groups of `node`, whose automaton must accept `span`. Returns false only if
-    /// a back reference does not match; all groups of `node` are then unset.
+    /// Sets the capture groups inside the subpattern `node` for its match of the text range `span`.
+    /// The automaton of `node` must have accepted that range. Returns false only if a back
+    /// reference does not match; all groups of `node` are then unset.
     pub fn assign(&mut self, node: &Node, span: Span) -> bool {
         limits::check();
         if node.is_plain() {
@@ -121,8 +123,9 @@ impl Captures<'_> {
         count >= min && found.as_str().is_empty()
     }
 
-    /// Assigns the capture groups inside a repetition. Groups capture only the last iteration, so
-    /// `x{m,n}` is split into `x{m-1,n-1}` and a final `x`, and only that `x` is examined.
+    /// Sets the capture groups inside a repeated subpattern. A group captures only the last
+    /// iteration, so `x{m,n}` is split into `x{m-1,n-1}` and a final `x`, and only that `x` is
+    /// examined.
     fn assign_last(
         &mut self,
         node: &Node,
@@ -142,8 +145,9 @@ impl Captures<'_> {
             .is_some_and(|middle| self.assign(body, middle as usize..span.end))
     }
 
-    /// Divides `span` among the iterations of a repetition, by a depth-first search for the end of
-    /// each iteration. An iteration may be empty only if that is needed to reach the minimum count.
+    /// Divides the matched text `span` among the iterations of a repeated subpattern such as
+    /// `(a|b)*`, by a depth-first search for the end of each iteration. An iteration may be empty
+    /// only if that is needed to reach the minimum count.
     fn assign_each(
         &mut self,
         body: &Node,

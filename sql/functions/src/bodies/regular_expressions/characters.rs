@@ -62,7 +62,8 @@ pub(super) fn class_named(name: &str) -> Option<Class> {
     })
 }
 
-/// The character of `[.name.]`: itself, or a name from POSIX's portable character set.
+/// Resolves the collating element `[.name.]` to a character. `name` is either the character itself
+/// or its name in POSIX's portable character set.
 pub(super) fn collating_element(name: &str) -> Option<u32> {
     /// Each entry is a character code, and the names of the consecutive characters that start at
     /// that code. A slash separates synonyms.

@@ -116,7 +116,8 @@ impl Pattern {
         None
     }
 
-    /// Successive matches. An empty match may directly follow a nonempty one.
+    /// Returns the successive matches in `text`, starting at `from`. An empty match may directly
+    /// follow a nonempty one.
     pub fn matches<'t>(&self, text: &'t str, mut from: usize) -> impl Iterator<Item = Match<'t>> {
         std::iter::from_fn(move || {
             let found = self.find_at(text, from)?;

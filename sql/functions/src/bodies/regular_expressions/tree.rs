@@ -51,7 +51,8 @@ pub(super) struct Lookaround {
 pub(super) struct Quantifier {
     pub min: usize,
     pub max: usize,
-    /// `None` for `{m}`, which inherits the greediness of its operand.
+    /// Whether the quantifier prefers the longest or the shortest match. `None` for `{m}`, which
+    /// inherits the preference of its operand.
     pub preference: Option<Preference>,
 }
 
@@ -170,8 +171,9 @@ impl Node {
         }
     }
 
-    /// Builds a concatenation. Adjacent atoms that have the same greediness and contain no capture
-    /// groups or back references are merged into one sequence.
+    /// Builds the regular expression node that matches `atoms` one after another. Adjacent atoms
+    /// are merged into one `Sequence` node if they have the same greediness and contain no capture
+    /// groups or back references.
     pub fn concatenation(atoms: Vec<Rc<Node>>) -> SqlResult<Rc<Node>> {
         if atoms.iter().all(|atom| atom.is_plain()) {
             return Node::new(Kind::Sequence(atoms));

@@ -96,7 +96,7 @@ impl Configuration {
         None
     }
 
-    /// The lexeme at each position of a text; stop words are `None`.
+    /// Returns the lexeme for each word of `text`, in order, with `None` for a stop word.
     pub fn words(&self, text: &str) -> impl Iterator<Item = Option<String>> {
         tokens(text).filter_map(|(kind, token)| self.lexize(kind, token))
     }

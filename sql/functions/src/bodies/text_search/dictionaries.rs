@@ -82,9 +82,9 @@ impl Language {
 
     fn is_stop_word(&self, word: &str) -> bool {
         let load = || {
-            // The stop word lists of the `stop_words` crate and of PostgreSQL both come from
-            // Snowball. Each word below is in only one of the two, so toggling these words gives
-            // PostgreSQL's list.
+            // Derive PostgreSQL's stop word list from the list in the `stop_words` crate; both come
+            // from Snowball. The words below are the difference: each is added if the crate's list
+            // lacks it, and removed otherwise.
             let differences = match self.code {
                 "en" => return ENGLISH_STOP_WORDS.split(' ').collect(),
                 "de" => "dass unse unsem unsen unses unsere unserem unseren unseres",
@@ -115,7 +115,8 @@ pub enum Dictionary {
 pub(super) enum Lexized {
     /// The dictionary does not recognize the token, so the token is passed to the next dictionary.
     Unknown,
-    /// The next dictionary gets this word in place of the token.
+    /// The dictionary replaces the token with this word, and passes the word on to the next
+    /// dictionary.
     Filtered(String),
     StopWord,
     Lexeme(String),
@@ -212,7 +213,8 @@ impl Dictionary {
     }
 }
 
-/// The configurations or dictionaries of `pg_catalog`, for callers without a catalog.
+/// Returns the OIDs and names of the built-in text search configurations or dictionaries, as
+/// `reg_type` selects. It serves callers that have no catalog.
 fn builtin(reg_type: Oid) -> Vec<(Oid, String)> {
     let simple = |object| [(object, "simple".to_owned())];
     match reg_type {

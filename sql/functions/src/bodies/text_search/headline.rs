@@ -144,7 +144,8 @@ pub(super) fn headline(
     Ok(written(&words, best_excerpt(&words, &covers, &options), &options))
 }
 
-/// Whether the parser also emits the token's parts, which are printed in its place.
+/// Whether this kind of token is a hyphenated word or a URL. The parser also emits the parts of
+/// such a token, and the headline prints those parts instead of the whole token.
 fn has_parts(kind: Kind) -> bool {
     matches!(kind, Kind::AsciiCompound | Kind::Compound | Kind::NumberCompound | Kind::Url)
 }
@@ -358,8 +359,9 @@ fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -
     parts.join(&options.delimiter)
 }
 
-/// Extends a piece to `MaxWords`: up to half of the extra words before it, the rest after it. Then
-/// trims ends for which [`is_bad_end`] is true.
+/// Extends a headline fragment to `MaxWords` words. Up to half of the added words go before the
+/// fragment, and the others after it. Then removes words from both ends while [`is_bad_end`] is
+/// true for them.
 fn grown(
     words: &[Word<'_>],
     piece: Piece,

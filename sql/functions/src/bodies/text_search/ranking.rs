@@ -1,11 +1,13 @@
-//! `ts_rank` and `ts_rank_cd`, by PostgreSQL's formulas and in its precision.
+//! The text search ranking functions `ts_rank` and `ts_rank_cd`. They use PostgreSQL's formulas and
+//! the same floating-point precision.
 
 use types::text_search::{Operand, Position, Query, Vector, holds};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::array;
 
-/// The ranking weights of the labels D, C, B and A, in this order.
+/// The weights that ranking gives to lexemes with the `tsvector` labels D, C, B and A, in this
+/// order.
 pub(super) type Weights = [f32; 4];
 const DEFAULT_WEIGHTS: Weights = [0.1, 0.2, 0.4, 1.0];
 const LARGEST_DISTANCE: i32 = 1 << 14;
@@ -182,7 +184,8 @@ struct Place {
     operands: Vec<usize>,
 }
 
-/// Whether these positions alone satisfy the query.
+/// Whether the document positions in `places` are enough by themselves to satisfy the text search
+/// query.
 fn satisfied(query: &Query, operands: &[&Operand], places: &[Place]) -> bool {
     holds(query, &|operand| {
         let index = operands.binary_search(&operand).ok()?;

@@ -26,7 +26,8 @@ enum Operator {
 #[derive(Clone)]
 enum Node {
     Word(Operand),
-    /// The children are stored from right to left, as in PostgreSQL.
+    /// A `tsquery` operator with its operands. `children` holds them from right to left, as in
+    /// PostgreSQL.
     Operator {
         operator: Operator,
         children: Vec<Node>,
@@ -64,7 +65,8 @@ fn compare(left: &Node, right: &Node) -> Ordering {
 }
 
 impl Node {
-    /// Sorts the children recursively, without flattening.
+    /// Sorts the operands of every operator in the query tree, except phrase operators. Nested uses
+    /// of one operator are not flattened.
     fn sort(&mut self) {
         limits::check();
         if let Node::Operator { operator, children, .. } = self {
@@ -115,7 +117,8 @@ impl Node {
         whole.unwrap_or(Query::Empty)
     }
 
-    /// Flattens each chain of AND or OR into one sorted list.
+    /// Flattens nested uses of AND or OR, such as `a & (b & c)`, into one node with a sorted list
+    /// of operands.
     fn sorted(self) -> Node {
         limits::check();
         let Node::Operator { operator, children, .. } = self else { return self };
@@ -136,7 +139,8 @@ impl Node {
         Node::Operator { operator, children: flat, replaced: false }
     }
 
-    /// Replaces every occurrence of `target`. Returns `None` if nothing remains.
+    /// Replaces every occurrence of the subquery `target` with `substitute`, or removes it if
+    /// `substitute` is `None`. Returns `None` if the whole `tsquery` is removed.
     fn replaced(self, target: &Node, substitute: Option<&Node>) -> Option<Node> {
         limits::check();
         if compare(&self, target).is_eq() {
@@ -189,8 +193,8 @@ pub(crate) fn tsquery_rewrite(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     written(changed.map_or(Query::Empty, Node::into_query))
 }
 
-/// `ts_rewrite(query, text)`: runs the SQL query `text`, each of whose rows is a `tsquery` to find
-/// and its replacement.
+/// `ts_rewrite(query, text)`: runs `text` as an SQL query. Each result row holds a `tsquery` to
+/// find in `query`, and the `tsquery` to replace it with.
 pub(crate) fn tsquery_rewrite_query(
     context: &dyn EvalContext,
     arguments: &[Datum],

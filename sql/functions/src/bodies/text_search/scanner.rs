@@ -13,7 +13,8 @@ fn skip(text: &str, accepts: impl Fn(char) -> bool) -> &str {
     })
 }
 
-/// Like [`skip`], but requires at least one character.
+/// Like [`skip`], returns `text` without the leading characters that satisfy `accepts`. Returns
+/// `None` if there is no such character.
 fn run(text: &str, accepts: impl Fn(char) -> bool) -> Option<&str> {
     Some(skip(text, accepts)).filter(|rest| rest.len() < text.len())
 }
@@ -203,7 +204,8 @@ fn alphanumeric(text: &str) -> Option<Scanned<'_>> {
     longer.or(Some((kind, rest)))
 }
 
-/// The first token of `text`, and the rest. Inside a script or style element only tags count.
+/// Scans the first token of `text`, and returns its kind and the remaining text. Inside an HTML
+/// script or style element (`in_script`), only tags are recognized.
 pub(super) fn scan(text: &str, in_script: bool) -> Option<Scanned<'_>> {
     let first = text.chars().next()?;
     let rest = &text[first.len_utf8()..];

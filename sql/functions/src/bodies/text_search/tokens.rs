@@ -74,7 +74,8 @@ fn opens_script(tag: &str) -> Option<bool> {
         .then(|| !tag.starts_with("</"))
 }
 
-/// Splits a text into tokens. A compound is followed by its parts, a URL by its host and path.
+/// Splits a text into tokens. A hyphenated word is followed by one token for each of its parts, and
+/// a URL by tokens for its host and path.
 pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = (Kind, &str)> {
     let (mut parts, mut in_script) = (std::collections::VecDeque::new(), false);
     std::iter::from_fn(move || {
@@ -103,7 +104,8 @@ pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = (Kind, &str)> {
                         (Kind::Blank, "-"),
                     ]);
                 }
-                // A hyphen after a compound word is not a minus sign.
+                // If a letter or digit follows a hyphen after the compound word, consume that
+                // hyphen as a separator, so that it is not read as a minus sign.
                 match rest.strip_prefix('-').filter(|after| after.starts_with(is_alphanumeric)) {
                     Some(after) => rest = after,
                     None => parts.truncate(parts.len() - 1),

@@ -18,7 +18,8 @@ const SPELLINGS: &str = r#"
     CE₠ Cr₢ Fr.₣ L.₤ Pts₧ Rs₹ TL₺
 "#;
 
-/// Blocks whose characters are replaced if they decompose into ASCII, Greek or Cyrillic letters.
+/// The ranges of Unicode code points in which `unaccent` replaces a character by its decomposition
+/// without accents, if that consists of ASCII, Greek or Cyrillic letters.
 const DECOMPOSED: [(u32, u32); 18] = [
     (0x00bc, 0x024f),
     (0x0300, 0x0362),
