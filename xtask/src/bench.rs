@@ -63,8 +63,8 @@ fn measure_cluster(measurement: &Measurement, program: &mut Command) -> Result<(
         Measurement::Standby(options) => ("standby", options),
         Measurement::Peers(forwarded) => return forwarded.exec(program.arg("peers")),
     };
-    // These measurements start nodes through `tests/server`, which reads the path from the
-    // environment.
+    // These benchmarks start nodes through the `tests/server` crate, which reads the binary's path
+    // from `QUORATE_BIN`.
     if !options.forwarded.asks_for_help() {
         program.env("QUORATE_BIN", options.quorate.clone().map_or_else(release_program, Ok)?);
     }

@@ -23,7 +23,8 @@ use crate::tiers::{self, Tier};
 type Outcome = Result<(), String>;
 
 const LOWEST_PRIORITY: i32 = 19;
-/// The areas of the differential test corpus that are run again with tiny size thresholds.
+/// Selects the areas of the differential tests that run a second time with `--tiny-thresholds`, so
+/// that small inputs take the code paths for large data.
 const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
 
 /// The options that select what to run instead of the default (base) tier of tests.
@@ -150,10 +151,10 @@ fn lints() -> Outcome {
     step(&mut release)
 }
 
-/// Third-party clients, and the comparisons with PostgreSQL.
+/// Runs the tests of third-party clients, and the comparisons with PostgreSQL.
 ///
-/// The differential `tester` is started without cargo, which would wait for the lock that the lints
-/// hold.
+/// The differential `tester` is started directly, because `cargo run` would wait for the build lock
+/// that the lints hold.
 fn client_tests(server: &Path, tester: &Path) -> Outcome {
     let differential = |arguments: &[&str]| run(tester, arguments, server);
     let clients = |parts| run(&root().join("tests/run"), parts, server);
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parallel_steps_report_every_failure() {
+    fn parallel_ci_steps_report_every_failure() {
         let fail = |name: &str| Err(name.to_owned());
         assert_eq!(in_parallel(|| Ok(()), || Ok(())), Ok(()));
         assert_eq!(in_parallel(|| Ok(()), || fail("lints")), fail("lints"));

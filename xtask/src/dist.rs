@@ -168,7 +168,8 @@ fn debian_version(version: &str) -> String {
     version.replace('-', "~")
 }
 
-/// The Depends field, from the output of `objdump -p`.
+/// Computes the Debian package's `Depends` field from `headers`, the output of `objdump -p` for the
+/// binary.
 fn dependencies(headers: &str) -> String {
     let versions = headers.split_whitespace().filter_map(|word| word.strip_prefix("GLIBC_2."));
     let minor = versions.filter_map(|version| version.split('.').next()?.parse::<u32>().ok()).max();

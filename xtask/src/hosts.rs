@@ -1,5 +1,5 @@
-//! `cargo xtask hosts`: the manual's cluster on separate hosts, under load and faults
-//! (tests/deploy/test_hosts.py).
+//! `cargo xtask hosts`: sets up a cluster on separate hosts as the documentation describes, and
+//! tests it under load and faults (`tests/deploy/test_hosts.py`).
 
 use std::path::PathBuf;
 use std::process::Command;

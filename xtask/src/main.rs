@@ -67,8 +67,8 @@ enum Task {
     Bench(bench::Benchmark),
 }
 
-/// Regenerates the SQL reference. With `UPDATE_SQL_REFERENCE` set, the test that compares its pages
-/// with the function tables rewrites them instead.
+/// Regenerates the SQL reference pages by running the test that compares them with the tables of
+/// built-in functions. With `UPDATE_SQL_REFERENCE` set, that test rewrites the pages instead.
 fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
     tests.args(["test", "--package", "ddl", "--test", "reference"]);
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_line_definition_is_consistent() {
+    fn xtask_command_line_definition_is_consistent() {
         Arguments::command().debug_assert();
     }
 

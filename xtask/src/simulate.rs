@@ -6,10 +6,12 @@ use std::process::Stdio;
 
 use launch::workspace::{cargo, root};
 
-/// The markers around the table of mutants in `docs/internals/evidence.md`.
+/// The HTML comments in `docs/internals/evidence.md` that enclose the generated table of the core
+/// simulator's deliberate bugs (mutants).
 const MARKERS: (&str, &str) =
     ("<!-- mutants: written by `cargo xtask sim --mutants` -->", "<!-- mutants: end -->");
-/// The markers around the cluster simulator's table of mutants in `docs/internals/evidence.md`.
+/// The HTML comments in `docs/internals/evidence.md` that enclose the generated table of the
+/// cluster simulator's deliberate bugs (mutants).
 const CLUSTER_MARKERS: (&str, &str) = (
     "<!-- cluster mutants: written by `cargo xtask sim --cluster --mutants` -->",
     "<!-- cluster mutants: end -->",

@@ -37,7 +37,8 @@ pub fn remove() {
     let _ = std::fs::remove_file(path());
 }
 
-/// The name and the start of the message of each failed test; empty without a report.
+/// Summarizes the failed tests in cargo-nextest's report: each one's name and the start of its
+/// message. Empty if there is no report.
 pub fn failures() -> String {
     std::fs::read_to_string(path()).map(|report| summarize(&report)).unwrap_or_default()
 }

@@ -34,15 +34,15 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("consistency", "bounded", Tier::Faults),
 ];
 
-/// The parts of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in parallel,
-/// and the parts of each list run in order.
+/// The test suites of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in
+/// parallel, and the suites of each list run in order.
 pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["psql", "catalogs", "drivers", "failover", "pgbench", "recycle", "applications-quick"],
     &["orms", "deploy", "console"],
 ];
 
-/// The parts of the `tests/run` script that no test tier runs by name. `dumps` runs as part of
-/// `orms`; `crates` and `applications` take a long time.
+/// The test suites of the `tests/run` script that no test tier (group of tests) names. `dumps` runs
+/// as part of `orms`, and `crates` and `applications` are left out because they take a long time.
 pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
 
 /// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.
@@ -97,7 +97,8 @@ impl Tier {
         Ok(arguments.into_iter().map(str::to_owned).collect())
     }
 
-    /// The test harness's arguments that select this tier's tests within those targets.
+    /// The test filter arguments that select this tier's tests within the Cargo targets of
+    /// `cargo_targets`.
     pub fn filter(self) -> &'static [&'static str] {
         match self {
             Tier::Base | Tier::Faults => &["--skip", NEEDS_SETUP],

@@ -20,11 +20,13 @@ pub const REPLICATION_PATH: &str = "/api/v1/replication";
 pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
 pub const OPTIONS_PATH: &str = "/api/v1/options";
 pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
-/// The route from which `quorate demo` fetches a node's report for the web console. A request
-/// carries the command token, and identifies the newest metrics sample that the caller already has.
+/// The HTTP route from which `quorate demo` fetches a node's status and metrics for the web
+/// console. A request must carry the node's secret token for commands, and names the newest metrics
+/// sample that the caller already has.
 pub const REPORT_PATH: &str = "/console/report";
 
-/// Commands about the cluster version.
+/// A command that keeps the cluster at its current cluster version (`Hold`), or activates the new
+/// one (`Finalize`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpgradeCommand {

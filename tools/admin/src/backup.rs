@@ -168,7 +168,8 @@ pub async fn ask<T: DeserializeOwned>(node: &Running, request: &Request) -> Resu
         .map_err(|error| http_client::no_answer(&node.http_addr, &error))?
 }
 
-/// `quorate cluster set --archive`.
+/// Runs `quorate cluster set --archive`: sends the new backup settings to the node, and prints the
+/// backup status.
 pub async fn configure(node: &Running, change: SettingsChange) -> Result<(), Exit> {
     let status: Status = ask(node, &Request::Configure(change)).await?;
     print_line(&format!("backup is {status}"));

@@ -165,8 +165,9 @@ fn revoke(directory: &Path, file: &Path, kind: Kind) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Whether `host` is a name reserved for a node, which would let a certificate with it impersonate
-/// that node. The names of `quorate endpoint` are in the same DNS zone, but are allowed.
+/// Whether `host` has the form `node-N.quorate.internal`. Such names are reserved, because a
+/// certificate with one could impersonate node N. The names that `quorate endpoint` serves are in
+/// the same DNS zone, but are not reserved.
 fn is_node_name(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let id = host.strip_prefix("node-").and_then(|rest| rest.strip_suffix(".quorate.internal"));
@@ -261,8 +262,8 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // Keep trusting only the CA that is being replaced. Any older CA was already replaced by an
-        // earlier rotation.
+        // When a new CA is created, the only other CA that stays trusted is the one that it
+        // replaces. Any older CA was already replaced by an earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),

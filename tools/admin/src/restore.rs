@@ -24,12 +24,14 @@ use storage::{DiskEngine, DiskOptions};
 
 use crate::backup::{absolute, print_line};
 
-/// A running archiver advances the latest restorable time within this many seconds. While the
-/// database is idle, it may take the archive's idle interval in addition.
+/// A running archiver (the task that writes the backup) advances the latest restorable time at
+/// least once in this many seconds. While the database is idle, the archive's idle interval is
+/// added to this time.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The tolerance added to the interval at which an idle database's archive is extended. An idle
-/// archiver may be late, because it checks for work less often and has to reconnect.
+/// While the database is idle, its backup archive is extended only at a fixed interval. This is how
+/// much later than that interval an extension may come. The margin is needed because an idle
+/// archiver checks for work less often, and has to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
@@ -153,19 +155,22 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// How many seconds the archiver is behind schedule: the age of the `latest` restorable time, minus
-/// the interval at which the archiver extends the archive while the database is idle.
+/// How many seconds the archiver (the task that writes the backup) is behind schedule. The result
+/// is the age of `latest`, the latest restorable time, minus the pause that the archiver may take
+/// while the database is idle.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
     WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
-/// Whether the end of the archive's manifest may have been lost. The sign is that the archive has
-/// data files which the manifest does not reference, while no archiver is advancing the latest
-/// restorable time. A running archiver also leaves such files, but only briefly.
+/// Whether the last edits of the archive's manifest may have been lost. That is suspected if the
+/// archive has data files which the manifest does not reference, and the latest restorable time is
+/// not advancing. A running backup also has such files, but only briefly, and it advances that
+/// time.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
-    // A loss that the manifest already records is reported elsewhere, with its own message.
+    // If the archive's manifest already records that data was lost, other code reports that loss
+    // with its own message.
     if archive.manifest().loss().is_some() || !archive.has_files_beyond_end().unwrap_or(false) {
         return Ok(false);
     }
@@ -191,7 +196,8 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let location: Location = options.archive.as_deref().expect("clap requires it").parse()?;
     let key_file = absolute(options.archive_key_file.as_deref())?;
     let archive = Archive::connect(&location, key_file.as_deref())?;
-    // A repeated command reuses the first run's timestamp, even if `--to` was relative.
+    // If the command is repeated after an interruption, restore to the timestamp that the first
+    // invocation chose, even if `--to` is a relative time.
     let is_same = |earlier: &Origin| {
         (earlier.method, &earlier.to, earlier.parent.cluster_id)
             == (method, &options.to, archive.cluster_id())
@@ -253,9 +259,9 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
     lock.open(&config, || Identity::new_cluster(&config))
 }
 
-/// Returns `true` if the directory holds an interrupted restore that can be resumed, because it
-/// used the same `pin` (the name under which a restore protects archive files). Otherwise deletes
-/// the rows that an earlier restore has left.
+/// Returns `true` if the directory holds an interrupted restore that can be resumed. That requires
+/// the same `pin`, the name under which a restore protects archive files from deletion. Otherwise
+/// deletes the rows that an earlier restore has left, and returns `false`.
 fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
     let Some(earlier) = Origin::read(path)? else { return Ok(false) };
     let storage = path.join("storage");

@@ -1,4 +1,5 @@
-//! `quorate rollout`, and the agent that it runs on other hosts.
+//! `quorate rollout`, and its agent: the subcommand that a rollout runs on other hosts to inspect
+//! and restart their nodes.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -58,7 +59,8 @@ pub struct RolloutOptions {
     json: bool,
 }
 
-/// Reaches nodes through the `running.json` of their data directories.
+/// Sends requests to the nodes on this host. A node's address is read from the file `running.json`
+/// in its data directory.
 pub struct LocalNodes;
 
 fn running(data_dir: &Path) -> Result<Running, String> {
@@ -97,8 +99,9 @@ pub fn agent() -> Agent<LocalNodes> {
     Agent::new(LocalNodes, release)
 }
 
-/// This process's environment without the `QUORATE_*` options, except those for logging. The
-/// options are removed because they may name the join list or the archive of another cluster.
+/// The environment for nodes that this command starts: this process's environment without the
+/// `QUORATE_*` options, except those for logging. The options are removed because they may name the
+/// join list or the archive of another cluster.
 pub fn environment_for_new_nodes() -> Vec<(OsString, OsString)> {
     let is_option = |name: &str| name.starts_with("QUORATE_") && !name.starts_with("QUORATE_LOG");
     std::env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_option)).collect()
@@ -145,7 +148,8 @@ fn print(report: &Report, json: bool, code: Option<Code>) {
         .for_each(|line| println!("{line}"));
 }
 
-/// Reads one rollout agent request from standard input, and prints the response.
+/// Serves one call of the rollout agent, the helper that `quorate rollout` runs on each node's
+/// host: reads the request from standard input, and prints the response.
 #[expect(clippy::print_stdout, reason = "the response is this command's output")]
 pub async fn serve_request() -> Result<(), Exit> {
     let request = serde_json::from_reader(std::io::stdin().take(MAXIMUM_REQUEST_BYTES))

@@ -21,7 +21,8 @@ pub struct SafeToStopOptions {
     wait: Option<Duration>,
 }
 
-/// Fails with [`Code::NotReady`] if a journal needs this node, or if the node does not answer.
+/// Checks whether this node can be stopped. Fails with [`Code::NotReady`] if a journal would lose
+/// its quorum without the node, or if the node does not answer.
 pub async fn run(options: SafeToStopOptions) -> Result<(), Exit> {
     let begun = Instant::now();
     loop {

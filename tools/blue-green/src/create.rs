@@ -1,5 +1,5 @@
-//! `quorate blue-green create`: starts green's nodes on this host, and waits until they have caught
-//! up with blue.
+//! `quorate blue-green create`: starts the nodes of the new (green) cluster on this host, and waits
+//! until they have caught up with the old (blue) cluster.
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
@@ -126,8 +126,9 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
             waiter.spawned.push((node.id, spawned));
         }
         // Wait for each node to become ready, because the other nodes can join only after the first
-        // has copied blue's rows. Skip the wait if other nodes already joined during an earlier
-        // `create`: in that case no node becomes ready until a quorum of them has started.
+        // has copied the old (blue) cluster's rows. Skip the wait if other nodes already joined
+        // during an earlier `create`: in that case no node becomes ready until a quorum of them has
+        // started.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -196,7 +197,8 @@ fn record(
     let is_local = |node: &topology::Node| {
         node.node_addr.parse().is_ok_and(|own: SocketAddr| own.ip().is_loopback())
     };
-    // The listeners stay open until all ports are chosen, so that the ports differ.
+    // Free ports are found by binding listeners. The listeners stay open in `held` until all ports
+    // are chosen, so that no port is chosen twice.
     let (mut addresses, mut held) = (Vec::new(), Vec::new());
     for index in 0..count {
         let mut address = |kind: usize| {
@@ -236,8 +238,8 @@ fn green_nodes(
 ) -> Result<Vec<GreenNode>, Exit> {
     let sources = blue.nodes.iter().filter(|node| node.sql_addr.is_some());
     let sources: Vec<&str> = sources.map(|node| node.node_addr.as_str()).collect();
-    // Give green the same `pg_hba.conf` as blue. The file is not replicated, and without it green
-    // would admit clients that blue rejects.
+    // Give the new (green) cluster the same `pg_hba.conf` as the old (blue) one. The file is not
+    // replicated, and without it green would admit clients that blue rejects.
     let rules = running
         .hba_file
         .clone()
@@ -250,8 +252,9 @@ fn green_nodes(
         directory,
         log: PathBuf::new(),
     };
-    // Find the options that are set for green explicitly. Blue's values for them must not be passed
-    // as flags, because flags would override green's configuration file.
+    // Find the options that the user has set explicitly for the new (green) cluster. For these, the
+    // old (blue) cluster's values must not be passed as flags, because flags would override green's
+    // configuration file.
     let of_green = read(&explicit).map_err(|reason| Exit::new(Code::Usage, reason))?;
     let is_given = |name: &str| {
         let mut flags = options.start_options.iter();
@@ -322,7 +325,8 @@ impl GreenNode {
         words.map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// Creates the data directory, with a certificate if it needs one.
+    /// Creates the data directory of a node of the new (green) cluster, and issues the node a
+    /// certificate if it needs one.
     fn prepare(&self, authority: Option<&Authority>) -> Result<(), Exit> {
         let folder = self.data_dir.join(CERTIFICATES);
         let Some(authority) =
@@ -345,9 +349,9 @@ impl GreenNode {
         )
     }
 
-    /// Copies blue's admin password file, for `quorate sql --data-dir`. Call this only after the
-    /// node's first start, because a node refuses a new data directory that already contains the
-    /// file.
+    /// Copies the admin password file from the old (blue) cluster to this new (green) node, so that
+    /// `quorate sql --data-dir` can log in there. Call this only after the node's first start,
+    /// because a node refuses a new data directory that already contains the file.
     fn copy_password(&self, blue_dir: &Path) -> Result<(), Exit> {
         let (from, to) = (blue_dir.join(PASSWORD_FILE), self.data_dir.join(PASSWORD_FILE));
         if !from.exists() || to.exists() {
@@ -363,8 +367,8 @@ impl GreenNode {
     }
 }
 
-/// Pauses between polls of green's state. Fails when the timeout expires, or when a node that this
-/// command started has exited.
+/// Paces the polling of the new (green) cluster while it starts. A pause fails once the timeout has
+/// expired, or if a node that this command started has exited.
 struct Waiter {
     begun: Instant,
     timeout: Duration,

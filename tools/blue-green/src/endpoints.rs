@@ -1,4 +1,5 @@
-//! Waits after a switch until the endpoints send writers to the new primary.
+//! After the old (blue) and the new (green) cluster have changed roles, waits until every `quorate
+//! endpoint` proxy sends writers to the new primary.
 //!
 //! The command does not know the endpoints' addresses. Each endpoint reports its current primary
 //! when it polls a node, so the command reads these reports from the nodes.
@@ -14,12 +15,14 @@ use topology::{Cluster, ClusterRole, Topology};
 use crate::survey::fetch;
 
 const POLL: Duration = Duration::from_millis(50);
-/// A fixed wait of two endpoint poll intervals. It gives endpoints time to reroute if they or the
-/// nodes run release 0.2.0, which neither sends nor keeps routing reports.
+/// A fixed wait of two endpoint poll intervals. With release 0.2.0, endpoints do not report where
+/// they route writers and nodes do not keep such reports, so only this wait gives those endpoints
+/// time to reroute.
 const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
-/// The epoch in which the cluster `primary` is the primary. Fails unless all of its reachable SQL
-/// nodes report that it is the primary.
+/// Returns the replication epoch (a number that rises with each change of primary) in which the
+/// cluster `primary` is the primary. Fails unless all of its reachable SQL nodes report that it is
+/// the primary.
 async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     let asked = primary.nodes.iter().map(|node| fetch::<Topology>(&node.http_addr, topology::PATH));
     let mut epoch = None;
@@ -34,8 +37,9 @@ async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     epoch.ok_or_else(|| "none of its nodes confirms that".to_owned())
 }
 
-/// Finds an endpoint that no node has seen routing to the new primary. One up-to-date report of an
-/// endpoint suffices, because other nodes may hold older ones.
+/// Finds an endpoint that does not yet route writers to the new primary, according to the reports
+/// that the nodes hold. One up-to-date report clears an endpoint, because other nodes may still
+/// hold older reports from it.
 fn lagging(reports: Vec<EndpointReport>, primary: &str, epoch: u64) -> Option<String> {
     let mut follows: BTreeMap<String, bool> = BTreeMap::new();
     for report in reports {
@@ -81,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoint_is_current_once_any_node_has_its_new_epoch_report() {
+    fn endpoint_counts_as_rerouted_once_any_node_has_its_report_of_the_new_primary() {
         let report = |id: &str, epoch, primary: &str| EndpointReport {
             id: id.to_owned(),
             epoch,

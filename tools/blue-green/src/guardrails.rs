@@ -1,4 +1,5 @@
-//! The guardrails: the conditions under which a blue/green switch, or its rollback, is refused.
+//! The safety checks (guardrails) that must pass before the primary role moves from the old (blue)
+//! cluster to the new (green) one, or back.
 
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use topology::ClusterRole;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From blue to green.
+    /// Makes the new (green) cluster the primary, in place of the old (blue) one.
     Switch,
-    /// From green to blue.
+    /// Makes the old (blue) cluster the primary again, in place of the new (green) one.
     Rollback,
 }
 
 impl Direction {
-    /// The colors of the current primary and of the standby that takes over, in that order.
+    /// The names (`blue` or `green`) of the current primary cluster and of the standby that takes
+    /// over, in that order.
     pub fn colors(self) -> (&'static str, &'static str) {
         match self {
             Direction::Switch => ("blue", "green"),
@@ -31,7 +33,8 @@ pub struct Limits {
     pub transaction_age: Duration,
 }
 
-/// The observed state of one cluster, blue or green.
+/// The observed state of one of the two clusters of an upgrade: the old (blue) or the new (green)
+/// one.
 #[derive(Clone, Debug)]
 pub struct Side {
     pub cluster: topology::Cluster,
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn each_guardrail_refuses_a_switch_by_itself() {
+    fn each_failed_safety_check_alone_blocks_a_blue_green_switch() {
         assert_eq!(after(Direction::Switch, |_, _| ()), "");
         let cases: [(fn(&mut Side, &mut Side), &str); 8] = [
             (|_, green| green.cluster.lag_seconds = Some(1.5), "green is 1.500 s behind"),

@@ -26,8 +26,9 @@ use units::parse_duration;
 use self::guardrails::{Direction, Limits};
 use self::survey::{ClusterReport, Survey};
 
-/// Reads the options of `quorate start` from a node's command line, environment and configuration
-/// file. The binary supplies it, because only it has the definitions of these options.
+/// A function that reads the options of `quorate start` from a node's command line, environment and
+/// configuration file. The `node` crate supplies the function, because only that crate has the
+/// definitions of these options.
 pub type ReadOptions = fn(&Launch) -> Result<Options, String>;
 
 const DEFAULT_BLUE: &str = "quorate-data";
@@ -100,7 +101,7 @@ impl Deployment {
     }
 }
 
-/// The absolute path with a suffix on its last component.
+/// Makes `path` absolute, and appends `suffix` to its last component.
 fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let mut name = path.components().as_path().as_os_str().to_owned();
@@ -109,9 +110,9 @@ fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
 }
 
 impl Guardrails {
-    /// Lists the guardrails (safety checks) that the switch would violate. A rollback does not
-    /// compare the clusters' options, because it returns clients to the options that they had
-    /// before.
+    /// Lists the safety checks (guardrails) that forbid changing the primary in `direction`. A
+    /// rollback does not compare the two clusters' start options, because it returns clients to the
+    /// cluster that they used before.
     async fn violations(
         &self,
         survey: &Survey,
@@ -136,7 +137,7 @@ struct Report {
     active: Option<&'static str>,
     blue: Option<ClusterReport>,
     green: Option<ClusterReport>,
-    /// The violated guardrails.
+    /// The safety checks (guardrails) that forbid changing the primary.
     guardrails: Vec<String>,
     write_gap_seconds: Option<f64>,
 }

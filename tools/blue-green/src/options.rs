@@ -1,5 +1,5 @@
-//! Reads the start options of a cluster's nodes, to copy them to green and to compare them before a
-//! switch.
+//! Reads the start options of a cluster's nodes, to copy them to the new (green) cluster, and to
+//! compare the two clusters before green becomes the primary.
 
 use std::path::PathBuf;
 
@@ -62,7 +62,8 @@ pub async fn of_cluster(cluster: &Cluster, read: ReadOptions) -> Result<Vec<Opti
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// The option differences between blue and green that block a switch.
+/// Lists the differences in start options between the old (blue) and the new (green) cluster that
+/// forbid making green the primary.
 pub async fn violations(survey: &Survey, allowed: &[String], read: ReadOptions) -> Vec<String> {
     // Skip the comparison if a node is unreachable, because the health check already reports that.
     if survey.blue.nodes.iter().chain(&survey.green.nodes).any(Result::is_err) {

@@ -1,4 +1,5 @@
-//! Finds blue and green in the topology, and asks all their nodes for their status.
+//! Finds the old (blue) and the new (green) cluster in the topology document, and asks all their
+//! nodes for their status.
 
 use std::path::Path;
 use std::time::Duration;
@@ -91,9 +92,9 @@ fn is_writer(cluster: &Cluster) -> bool {
     matches!(cluster.role, ClusterRole::Primary | ClusterRole::Switching)
 }
 
-/// Finds the cluster that a data directory belongs to. If the directory was not named explicitly
-/// and does not exist on this host, returns the replication partner of the cluster whose node
-/// served `topology`.
+/// Finds the cluster in `topology` that `data_dir` belongs to. The directory may be a default
+/// (`is_named` is false) that does not exist on this host. In that case, returns the primary or
+/// standby that is paired with the cluster whose node served `topology`.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,
@@ -139,7 +140,8 @@ async fn side(cluster: &Cluster) -> Side {
 }
 
 impl Survey {
-    /// Collects the state of both clusters, starting from the topology that `node` serves.
+    /// Collects the state of the old (blue) and the new (green) cluster. Their nodes are found
+    /// through the topology document that `node` serves.
     pub async fn take(deployment: &Deployment, node: &Running) -> Result<Survey, Exit> {
         let topology: Topology = fetch(&node.http_addr, topology::PATH).await?;
         let blue =
@@ -153,7 +155,8 @@ impl Survey {
         Ok(Survey { blue, green })
     }
 
-    /// The direction in which a switch is possible now. `None` if neither cluster is the primary.
+    /// The direction in which the primary role can move now: from the old (blue) cluster to the new
+    /// (green) one, or back. `None` if neither cluster is the primary.
     pub fn next(&self) -> Option<Direction> {
         let mut sides =
             [(&self.blue, Direction::Switch), (&self.green, Direction::Rollback)].into_iter();

@@ -33,7 +33,8 @@ pub async fn status(
     Ok(Report { guardrails, ..Report::new(Outcome::Done, message) }.with(&survey))
 }
 
-/// Prevents green from finalizing a newer cluster version, which blue could not replicate.
+/// Keeps the new (green) cluster at its current cluster version. If green finalized a newer one,
+/// the old (blue) cluster could no longer replicate from it.
 pub async fn hold(survey: &Survey, green: &Running) -> Result<(), Exit> {
     if survey.green.versions().is_some_and(|(active, supported)| active < supported) {
         progress("holding green's cluster version");
@@ -93,7 +94,7 @@ pub async fn run(
     })
 }
 
-/// If `report` says that the switch has happened, waits until the `quorate endpoint` processes
+/// If `report` says that the primary has changed, waits until the `quorate endpoint` processes
 /// route writers to the new primary.
 async fn after_endpoints(
     report: Report,

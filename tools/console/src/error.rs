@@ -73,7 +73,8 @@ impl From<QueryRejection> for ApiError {
     }
 }
 
-/// `{"error": {"message": ...}}`, with all the fields of an SQL error if it is one.
+/// Serializes the error as `{"error": {"message": ...}}`. An SQL error has all its other fields
+/// next to `message`.
 impl Serialize for ApiError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let error = match self {

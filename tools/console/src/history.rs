@@ -56,7 +56,7 @@ enum Counter {
 
 const COUNTERS: usize = Counter::FirstLatencyBucket as usize + LATENCY_BOUNDS.len();
 
-/// The increase of one node's counters in one slot.
+/// The increase of one node's counters during one sampling interval.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
     /// The time at which the sample's interval ended, as a number of sampling intervals since the

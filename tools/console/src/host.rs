@@ -21,7 +21,7 @@ pub enum Security {
     /// A role must sign in with its password, and the browser must use TLS or connect from a
     /// loopback address.
     Secure,
-    /// `--insecure`: a role's name is enough.
+    /// The node runs with `--insecure`: a user signs in with a role name and no password.
     Insecure,
 }
 
@@ -45,16 +45,18 @@ pub trait Host: Send + Sync {
     fn host_names(&self) -> &[String];
 
     /// Fetches the report of every node that answers within about a second, paired with its node
-    /// id. The serving node's report comes first. `known` maps each node to the time slot of the
-    /// newest metrics sample that the caller has, and a report contains only later samples.
+    /// id. The report of the node that serves the console comes first. For each node, `known` gives
+    /// the sampling interval of the newest metrics sample that the caller already has; the node's
+    /// report contains only later samples.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
-    /// A connection to a node's gateway, ready for the startup message. Access rules must see
-    /// `browser` as its origin.
+    /// Opens a connection to the gateway of `node`, ready for the startup message. The node's
+    /// `pg_hba.conf` rules must see `browser` as the client's address.
     fn connect(&self, node: u32, browser: SocketAddr)
     -> BoxFuture<'_, io::Result<Box<dyn Stream>>>;
 
-    /// The nodes that [`Host::connect`] may reach now, best first.
+    /// The ids of the nodes to which [`Host::connect`] can open an SQL connection now, in order of
+    /// preference.
     fn sql_nodes(&self) -> Vec<u32>;
 
     fn demo(&self) -> Option<&dyn Demo>;
@@ -71,9 +73,9 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-/// Which further failures the cluster would survive with all data readable and writable, given the
-/// nodes that are already down. The field `nothing` is true if the cluster is available as long as
-/// nothing more fails.
+/// Whether the cluster would keep all data readable and writable after a further failure, given the
+/// nodes that are already down. Each field is one case: no further failure (`nothing`), the loss of
+/// any one zone, and the loss of any one region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survives {
     pub nothing: bool,
@@ -81,7 +83,7 @@ pub struct Survives {
     pub any_region: bool,
 }
 
-/// The fault injection of `quorate demo`.
+/// The controls with which the console injects faults into the cluster of `quorate demo`.
 pub trait Demo: Send + Sync {
     /// The demo's current state. An implementation must not wait for a running action to finish.
     fn state(&self) -> DemoState;
@@ -99,7 +101,7 @@ pub struct DemoState {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct DemoNode {
-    /// Unique in the demo; node ids are unique only within a cluster.
+    /// The node's number, which is unique in the demo. A node id is unique only within one cluster.
     pub number: u32,
     pub region: String,
     pub http_addr: String,

@@ -20,7 +20,7 @@ use crate::host::{Host, Stream};
 const TLS_HANDSHAKE: u8 = 0x16;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The other end of a connection.
+/// The client at the other end of an HTTP connection to the console.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub address: SocketAddr,

@@ -31,7 +31,7 @@ const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many cancel requests without effect, the connection is dropped.
 const CANCEL_ATTEMPTS: u32 = 10;
 
-/// Where a statement runs.
+/// The node and the database on which the console runs a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub node: u32,
@@ -117,8 +117,9 @@ impl Session {
     ) -> Result<Table, ApiError> {
         let query = async {
             let mut slot = self.monitor.lock().await;
-            // Take the connection out of the slot, and put it back only after a complete response.
-            // If this future is dropped in between, the connection is dropped with it.
+            // Take the cached connection out of `slot`, and put it back only after a complete
+            // response. If this future is dropped in between, the connection is dropped too, so a
+            // half-read response is never reused.
             let kept = slot.take().filter(|open| open.target == *target);
             let kept = kept.and_then(|mut open| (!open.connection.is_closed()).then_some(open));
             let mut open = match kept {

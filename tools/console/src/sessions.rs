@@ -111,8 +111,9 @@ impl LoginQueue {
         let permits = async { (own.acquire_owned().await, self.running.acquire().await) };
         let permits = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, permits).await;
         let (own_permit, running_permit) = permits.map_err(|_| ApiError::TooManyLogins)?;
-        // After a failed login, keep the client's permit for `FAILURE_DELAY`. A separate task does
-        // this, so that the client cannot skip the delay by disconnecting.
+        // After a failed login, keep holding the semaphore permit of the client's address for
+        // `FAILURE_DELAY`, which delays its next attempt. A separate task holds the permit, so that
+        // the client cannot skip the delay by disconnecting.
         let (succeeded, success) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             if success.await.is_err() {
@@ -122,8 +123,8 @@ impl LoginQueue {
         });
         login.await?;
         drop(running_permit);
-        // Report the successful login, so that the task above skips the failure delay. The send
-        // fails only while the runtime shuts down.
+        // Tell the task above that the login succeeded, so that it skips the delay that follows a
+        // failed login. The send fails only while the runtime shuts down.
         let _ = succeeded.send(());
         Ok(())
     }

@@ -31,7 +31,8 @@ struct Endpoint {
 }
 
 struct DemoHost {
-    /// A weak reference, because the demo must be the only owner of the nodes to stop them.
+    /// The demo's nodes. The reference is weak, because the demo can stop the nodes only if it is
+    /// their sole owner.
     nodes: Weak<Mutex<Nodes>>,
     endpoints: BTreeMap<u32, Endpoint>,
     connector: TlsConnector,
@@ -126,8 +127,8 @@ impl Host for DemoHost {
         })
     }
 
-    /// The browser's address need not be forwarded. The console listens only on loopback, so the
-    /// node's access rules see a loopback address either way.
+    /// The browser's address is not forwarded to the node. The demo's console listens only on
+    /// loopback, so the node's access rules see a loopback address either way.
     fn connect(&self, node: u32, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let unknown = || io::Error::other(format!("there is no node {node}"));

@@ -168,7 +168,8 @@ async fn run_shell(options: shell::ShellOptions) -> Result<i32, Exit> {
     shell::run(options).await.map_err(|error| Exit::new(Code::Usage, error.to_string()))
 }
 
-/// Prints a psql command for each node. Returns the shell's options for connecting to the first.
+/// Prints a psql command for each node. Returns the options with which the demo's SQL shell
+/// connects to the first node.
 #[expect(clippy::print_stdout, reason = "where clients connect is this command's output")]
 fn print_endpoints(
     nodes: &Nodes,

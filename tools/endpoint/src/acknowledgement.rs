@@ -10,7 +10,7 @@ use crate::routes::Routes;
 
 #[derive(Clone)]
 pub(crate) struct Acknowledgement {
-    /// The process id, made unique across hosts by a random number.
+    /// The endpoint's id: its process id plus a random number, which makes it unique across hosts.
     id: String,
     routes: watch::Receiver<Arc<Routes>>,
 }
@@ -21,8 +21,9 @@ impl Acknowledgement {
         Acknowledgement { id: format!("{}-{random:x}", std::process::id()), routes }
     }
 
-    /// The value of [`topology::ENDPOINT_HEADER`]: this endpoint's id, and the epoch and primary
-    /// cluster of the routes that its proxies use now.
+    /// The value of [`topology::ENDPOINT_HEADER`], which tells a polled node where this endpoint
+    /// routes writers: the endpoint's id, the replication epoch of its current routes, and the id
+    /// of their primary cluster.
     pub(crate) fn header(&self) -> String {
         let routes = self.routes.borrow();
         format!("{} {} {}", self.id, routes.epoch, routes.primary.as_deref().unwrap_or("-"))

@@ -7,7 +7,8 @@ use crate::routes::Service;
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// HTTP addresses of any nodes of one global database. The other nodes are discovered.
+    /// The HTTP addresses of one or more nodes of a primary cluster or its standbys. The endpoint
+    /// discovers the other nodes through them.
     pub seeds: Vec<String>,
     /// The proxy's listen addresses. Port 0 picks a free port.
     pub listeners: Vec<(Service, SocketAddr)>,

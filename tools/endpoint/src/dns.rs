@@ -56,7 +56,7 @@ pub(crate) fn parse_zone(text: &str) -> Result<Name, Error> {
     Ok(zone)
 }
 
-/// The IP addresses of each name, relative to the zone and in lower case.
+/// Maps each DNS name to its IP addresses. The names are relative to the zone and in lower case.
 type Table = BTreeMap<String, Vec<IpAddr>>;
 
 /// Answers DNS queries over UDP and TCP until the future is dropped.
@@ -125,7 +125,8 @@ async fn follow_routes(mut routes: watch::Receiver<Arc<Routes>>, publisher: watc
     }
 }
 
-/// Looks up the nodes that advertise host names. A failed lookup keeps the previous result.
+/// Resolves the host names that nodes advertise to IP addresses. If a lookup fails, that name keeps
+/// its `previous` addresses.
 async fn resolve(
     routes: &Routes,
     previous: BTreeMap<String, Vec<IpAddr>>,

@@ -98,8 +98,9 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// Waits until a seed answers, and publishes the first routes. Also returns the id of the
-    /// global database.
+    /// Waits until one of the configured seed nodes answers, and publishes the first routes.
+    /// Returns the poller, and the id of the global database (a primary and its standbys) that the
+    /// seeds belong to.
     pub(crate) async fn bootstrap(
         config: &Config,
         routes: watch::Sender<Arc<Routes>>,
@@ -118,8 +119,9 @@ impl Poller {
         let router = Router::new(global_id.clone(), &config.seeds, config.preferences.clone());
         let mut poller = Poller { router, routes, problems };
         poller.apply(polled);
-        // Poll the discovered nodes once before publishing routes. All seeds may belong to a former
-        // primary, and only the other nodes would report the new one.
+        // Poll the newly discovered nodes once before publishing routes. All configured seed nodes
+        // may belong to a former primary, and then only the other nodes would report the new
+        // primary.
         let discovered = poller.router.addresses().filter(|one| !config.seeds.contains(one));
         let polled = poll_once(discovered).await;
         poller.apply(polled);
@@ -214,8 +216,8 @@ async fn poll_forever(mut client: NodeClient, results: mpsc::Sender<Polled>) {
     }
 }
 
-/// The global database id that all answering seed nodes report. Fails if they disagree, and returns
-/// `None` if none answered.
+/// The id of the global database (a primary and its standbys) that all answering seed nodes report.
+/// Fails if they disagree, and returns `None` if none answered.
 fn common_global_id(polled: &[Polled]) -> Result<Option<String>, Error> {
     let mut ids =
         polled.iter().filter_map(|(seed, result)| Some((seed, &result.as_ref().ok()?.global_id)));

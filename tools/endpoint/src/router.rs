@@ -30,7 +30,8 @@ use crate::routes::{Backend, NodeKey, Routes, Service};
 
 /// Connections to a node are closed when its polls have failed for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(8);
-/// An address that no node lists is polled until it has failed for this long.
+/// How long the endpoint keeps polling an address that does not answer and that no node lists in
+/// its topology.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 const MAXIMUM_ADDRESSES: usize = 1_024;
 
@@ -55,7 +56,7 @@ struct Report {
     listed: Vec<String>,
 }
 
-/// One polled HTTP address.
+/// The state of one HTTP address that the endpoint polls.
 #[derive(Default)]
 struct Target {
     is_seed: bool,
@@ -80,9 +81,11 @@ pub(crate) struct Router {
     global_id: String,
     preferences: Preferences,
     members: Members,
-    /// Every cluster that has answered for this database, or for one that it was restored from.
+    /// The ids of all clusters that have answered a poll as part of the current database, or of a
+    /// database from whose backup it was restored.
     clusters: BTreeSet<String>,
-    /// The databases that a restore has replaced, by global id.
+    /// The known members of each earlier database that a restore from backup has replaced, keyed by
+    /// that database's id.
     replaced: BTreeMap<String, Members>,
     targets: BTreeMap<String, Target>,
 }
@@ -119,8 +122,8 @@ impl Router {
             self.clusters.insert(report.key.cluster.clone());
         }
         let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
-        // Trust the list of clusters only from a node that serves SQL, because a witness reports
-        // ready before it knows the standbys.
+        // Trust the reported list of clusters only if the node serves SQL. A witness node reports
+        // itself as ready before it knows which standbys exist.
         let serves_sql = report.node.ready && report.node.sql_addr.is_some();
         let is_ready_primary = report.role == ClusterRole::Primary && serves_sql;
         self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
@@ -136,8 +139,8 @@ impl Router {
     }
 
     /// Whether the router should switch to the different database that now answers at `address`. It
-    /// should if `address` belonged to the primary, no other node of the primary answers, and the
-    /// answering database was restored from the current one.
+    /// should if three conditions hold: `address` belonged to the primary, no other node of the
+    /// primary answers, and the answering database was restored from a backup of the current one.
     ///
     /// The router never switches to a new, empty database, because successful writes there would
     /// hide that the data is missing. It does switch back to a database that a restore replaced,
@@ -169,8 +172,8 @@ impl Router {
         if self.replaced.len() < MAXIMUM_ADDRESSES {
             self.replaced.insert(global_id, members);
         }
-        // Mark the old database's nodes as fenced instead of forgetting them, so that open
-        // connections to them are closed.
+        // Give the old database's nodes the role `Fenced` (a former primary) instead of forgetting
+        // them, so that the proxy closes its open connections to them.
         for report in self.targets.values_mut().filter_map(|target| target.report.as_mut()) {
             report.role = ClusterRole::Fenced;
         }
@@ -275,7 +278,8 @@ impl Router {
     fn serves_reads(&self, report: &Report) -> bool {
         match report.role {
             ClusterRole::Primary | ClusterRole::Switching => true,
-            // A standby that reports no lag value has diverged from the primary's history.
+            // A standby reports no lag value if its history has diverged from the primary's. Such a
+            // standby must not serve reads.
             ClusterRole::Standby => report.lag_seconds.is_some_and(|lag| {
                 self.preferences.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())
             }),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The kind of node that a client selects by the address that it connects to.
+/// The kind of node, such as a writer or a reader, that a client asks for. The client chooses the
+/// kind by the endpoint address to which it connects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     Writer,
@@ -38,18 +39,19 @@ pub struct Backend {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
-    /// The highest epoch that any node has reported.
+    /// The highest replication epoch that any node has reported. The epoch rises with each change
+    /// of primary.
     pub epoch: u64,
     /// The id of the cluster to which writers are routed. `None` during a switchover.
     pub primary: Option<String>,
-    /// The usable nodes of each service. Has an entry, possibly empty, for every tag of a known
-    /// node.
+    /// The usable nodes for each service: writer, reader, or a node tag. Every tag that a known
+    /// node carries has an entry, even if none of its nodes is usable.
     pub(crate) backends: BTreeMap<Service, Vec<Backend>>,
     /// The address of one reachable node of each cluster. That node forwards a cancel request to
     /// the node that has the session.
     pub(crate) cancel_addresses: Vec<String>,
-    /// The nodes whose open connections must be closed, because they have stopped answering, are
-    /// fenced or were removed.
+    /// The nodes to which the proxy must close its open connections: those that have stopped
+    /// answering, were removed, or belong to a fenced cluster (a former primary).
     pub(crate) abandoned: BTreeSet<NodeKey>,
 }
 
@@ -58,9 +60,10 @@ impl Routes {
         self.backends.get(service).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a connection that was routed in `epoch` may stay open. A node that merely stops
-    /// getting new connections keeps its open ones, so that a drain or an abandoned switchover
-    /// interrupts no transaction.
+    /// Whether an open connection to `backend` may stay open. `epoch` is the replication epoch,
+    /// which rises with each change of primary, at the time when the connection was routed. A node
+    /// that merely stops getting new connections keeps its open ones, so that a drain or an
+    /// abandoned switchover interrupts no transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

@@ -18,8 +18,8 @@ use crate::routes::{Routes, Service};
 /// The length of the listeners' accept queue. It is large because all clients reconnect at once
 /// after a switchover or failover.
 const BACKLOG: u32 = 4_096;
-/// How often to try binding the DNS server to port 0. A retry is needed if the chosen port is free
-/// for TCP but in use for UDP.
+/// The maximum number of attempts to bind the DNS server to port 0 (any free port). A retry is
+/// needed if the chosen port is free for TCP but in use for UDP.
 const DNS_BIND_TRIES: usize = 16;
 
 /// A running endpoint. Dropping it closes its listeners and connections.

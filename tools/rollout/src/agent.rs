@@ -34,7 +34,8 @@ const FOLDER: &str = "rollout";
 /// The file that stores a node's [`Launch`] (its command line and environment). The environment may
 /// hold secrets, so the file is removed when the rollout ends.
 const LAUNCH_FILE: &str = "rollout/launch.json";
-/// The file that records the process that the agent has [`Spawned`], and its [`Binary`].
+/// The file in which the agent records the node process that it has started ([`Spawned`]), and that
+/// process's [`Binary`].
 const PROCESS_FILE: &str = "rollout/process.json";
 const LOG_FILE: &str = "rollout/node.log";
 
@@ -44,14 +45,16 @@ pub trait NodeApi {
 
     fn get(&self, data_dir: &Path, path: &str) -> impl Future<Output = Result<String, String>>;
 
-    /// Posts a cluster command with the node's token.
+    /// Sends a cluster command to the node of `data_dir` by HTTP POST, authenticated with that
+    /// node's token.
     fn command(&self, data_dir: &Path, body: &Value) -> impl Future<Output = Result<(), String>>;
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Asks for the release of the agent's own binary.
+    /// Asks the agent to describe its own binary: its release and the cluster versions that it
+    /// supports.
     Describe,
     /// Asks for the hash and the release of the binary at this path.
     Inspect {
@@ -68,8 +71,8 @@ pub enum Request {
         data_dir: PathBuf,
         service: Option<Service>,
     },
-    /// Restarts a node on `binary`. With `keep`, first saves a copy of the running binary for a
-    /// rollback.
+    /// Restarts a node on `binary`. If `keep` is set, the agent first saves a copy of the running
+    /// binary for a rollback.
     Restart {
         data_dir: PathBuf,
         service: Option<Service>,
@@ -143,8 +146,9 @@ impl<A: NodeApi> Agent<A> {
 
     fn process(&self, data_dir: &Path) -> Result<Option<Process>, String> {
         let holder = process::lock_holder(data_dir);
-        // If the agent started this process, report the binary that it recorded. That may be a
-        // script that has since executed another file, so `/proc` would show the wrong binary.
+        // If the agent started this process, report the binary that the agent recorded at that
+        // time. That binary may be a script that has since executed another file, in which case
+        // `/proc` would show the wrong one.
         if let Some((spawned, binary)) = spawned(data_dir)?
             && process::is_alive(spawned.process)
             && holder.is_none_or(|holder| holder == spawned.process)
@@ -216,8 +220,8 @@ fn launch(data_dir: &Path) -> Result<Launch, String> {
 async fn restart_process(data_dir: &Path, binary: &Binary) -> Result<(), String> {
     let launch = launch(data_dir)?;
     files::write(&data_dir.join(LAUNCH_FILE), &launch)?;
-    // Stop both the holder of the directory's lock and the process that the agent started. A broken
-    // binary may hang before it takes the lock.
+    // Stop the process that holds the data directory's lock, and also the process that this agent
+    // started earlier. They can differ, because a broken binary may hang before it takes the lock.
     let own = spawned(data_dir)?.map(|(spawned, _)| spawned.process);
     for running in process::lock_holder(data_dir).into_iter().chain(own) {
         process::stop(running).await?;

@@ -91,7 +91,7 @@ pub fn length(file: &File) -> u64 {
     file.metadata().map_or(0, |metadata| metadata.len())
 }
 
-/// The last lines of a log after offset `from`, joined into one.
+/// The last lines of the log file after offset `from`, joined into a single line.
 pub fn tail(file: &File, from: u64) -> String {
     let mut bytes = vec![0; TAIL_BYTES as usize];
     let start = length(file).saturating_sub(TAIL_BYTES).max(from);
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn substituted_value_stays_one_argument_and_is_not_expanded() {
+    fn command_placeholder_value_stays_one_argument_and_is_not_expanded_again() {
         let values = [("{a}", "x {b}; $(y)"), ("{b}", "é")];
         let result = substitute(&words(&["{a}", "ü={b}{b}", "{c}"]), &values);
         assert_eq!(result, ["x {b}; $(y)", "ü=éé", "{c}"]);
     }
 
     #[tokio::test]
-    async fn command_errors_name_their_cause() {
+    async fn errors_of_external_commands_in_a_rollout_name_their_cause() {
         let long = Duration::from_secs(60);
         assert_eq!(succeed(&words(&["cat"]), b"in", long).await, Ok(b"in".to_vec()));
         for (command, timeout, cause) in [

@@ -28,8 +28,8 @@ pub fn of_status(status: &Status) -> Option<String> {
     (condition != "healthy").then(|| format!("the storage of node {id} is {condition}"))
 }
 
-/// Describes the first cluster health problem that one node's `status` shows, if any. It is not a
-/// problem if node `exempt` is drained.
+/// Describes the first problem with the cluster's health that one node's `status` shows, if any. A
+/// drained node counts as a problem, unless it is the node `exempt`.
 pub fn of_peers(status: &Status, max_journal_lag: u64, exempt: Option<u32>) -> Option<String> {
     for peer in &status.nodes {
         if peer.state == "unreachable" {
@@ -60,8 +60,8 @@ fn of_replication(status: &Status, gates: &Gates) -> Option<String> {
     }
 }
 
-/// Describes the first health check that the cluster fails, if any. The limit on crashes is not
-/// checked here. It is not a problem if node `exempt` is drained.
+/// Describes the first health check that the cluster fails, if any. A drained node fails the
+/// checks, unless it is the node `exempt`. The limit on crashes is not checked here.
 pub fn of_cluster(view: &ClusterView, gates: &Gates, exempt: Option<u32>) -> Option<String> {
     let own = |node: &Result<Observation, String>| match node {
         Ok(node) => of_node(node),

@@ -42,7 +42,7 @@ pub enum Operation {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
-    /// The position of the cluster in the policy.
+    /// The index of the cluster in the policy file's list of clusters.
     pub cluster: usize,
     pub node: u32,
     pub operation: Operation,
@@ -75,7 +75,7 @@ pub enum Outcome {
     Blocked(String),
 }
 
-/// The view of each cluster, keyed by its position in the policy.
+/// The observed state of each cluster, keyed by the cluster's position in the policy file.
 pub type Views = BTreeMap<usize, ClusterView>;
 
 pub struct Rollout {
@@ -114,7 +114,7 @@ impl Rollout {
         self.clusters.iter().any(|cluster| cluster.progress.is_unfinished())
     }
 
-    /// The first cluster that failed a gate, and why.
+    /// The index of the first cluster that failed a health check, and the reason.
     fn failure(&self) -> Option<(usize, &str)> {
         self.clusters.iter().enumerate().find_map(|(position, one)| match &one.progress.phase {
             Phase::RollingBack { reason } | Phase::RolledBack { reason } => {
@@ -128,12 +128,12 @@ impl Rollout {
         (0..self.clusters.len()).filter(|at| wanted(&self.clusters[*at].progress)).collect()
     }
 
-    /// The first unfinished ring (group of clusters that are upgraded together), and its unfinished
-    /// clusters.
+    /// The index of the first unfinished ring (a group of clusters that are upgraded together), and
+    /// the indexes of its unfinished clusters.
     ///
-    /// A ring in which a node is in the middle of its upgrade takes precedence, so that the node
-    /// returns to service first. In that case an earlier ring can be unfinished too, if the policy
-    /// was changed while the rollout was interrupted.
+    /// If a node is in the middle of its upgrade, its ring is returned instead, so that the node
+    /// returns to service first. That differs from the first unfinished ring only if the policy was
+    /// changed while the rollout was interrupted.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));

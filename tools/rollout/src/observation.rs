@@ -1,7 +1,7 @@
-//! The data that an agent reports about a node.
+//! The data that the rollout agent, a helper on each node's host, reports about a node.
 //!
-//! [`Status`] is the part of a node's status document that is needed here. It must be readable from
-//! every release that can be upgraded, so fields that the first release lacks are optional.
+//! [`Status`] is the part of a node's status document that a rollout needs. It must be readable
+//! from every release that can be upgraded, so fields that the first release lacks are optional.
 
 use std::path::PathBuf;
 
@@ -83,9 +83,10 @@ pub struct Process {
 pub struct Observation {
     pub identity: Identity,
     pub process: Option<Process>,
-    /// The end of the log, if the agent started the node and it has exited.
+    /// The last lines of the node's log. Set only if the rollout agent started the node's process,
+    /// and that process has exited.
     pub exit: Option<String>,
-    /// `None` while the node does not answer.
+    /// The status that the node reports. `None` while the node does not answer.
     pub status: Option<Status>,
     /// Session panics and query processor crashes since the process started.
     pub crashes: u64,
@@ -188,13 +189,13 @@ impl Observation {
     }
 }
 
-/// One round of observations of a cluster.
+/// The state of a cluster's nodes, as observed in one round of polling.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// The observed state of each node, in the order of the policy. An error means that the node's
-    /// agent failed.
+    /// The observed state of each node, in the order in which the policy file lists the nodes. An
+    /// error means that the rollout agent on the node's host failed.
     pub nodes: Vec<Result<Observation, String>>,
-    /// Why the policy's check command failed.
+    /// If the health check command that the rollout policy configures has failed, the reason.
     pub check_failure: Option<String>,
 }
 

@@ -11,17 +11,20 @@ use serde::{Deserialize, Serialize};
 /// How a blue-green upgrade treats an option of `quorate start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// The option is not copied to the green cluster. Green has its own value, or `create` derives
-    /// one from the blue cluster by other means.
+    /// A blue-green upgrade does not copy the option to the new (green) cluster. Green has its own
+    /// value, or `quorate blue-green create` derives one from the old (blue) cluster by other
+    /// means.
     Own,
-    /// The option is copied from the blue cluster to the green one. The two clusters may still have
-    /// different values, because the option only tunes a node or describes its machine.
+    /// A blue-green upgrade copies the option from the old (blue) cluster to the new (green) one.
+    /// The two clusters may still have different values, because the option only tunes a node or
+    /// describes its machine.
     Tuning,
-    /// The option is copied to the green cluster. At a switch, blue and green must have the same
-    /// value.
+    /// A blue-green upgrade copies the option from the old (blue) cluster to the new (green) one.
+    /// Green may become the primary only if both clusters have the same value.
     Mode,
-    /// The option is a limit, and is copied to the green cluster. At a switch, green's limit must
-    /// not be lower than blue's, and must be set explicitly if blue's is.
+    /// The option is a limit. A blue-green upgrade copies it from the old (blue) cluster to the new
+    /// (green) one. Before clients switch to green, its limit must be at least as high as blue's,
+    /// and must be set explicitly if blue's is.
     Limit(Unit),
 }
 
@@ -30,12 +33,13 @@ pub enum Unit {
     Count,
     Size,
     Time,
-    /// The limit of `--max-statement-memory`: zero means no limit, and the default depends on
-    /// `--query-memory`.
+    /// The unit of `--max-statement-memory`: a size, where zero means no limit and the default
+    /// depends on `--query-memory`.
     StatementMemory,
 }
 
-/// Every option of `quorate start`. A test in the `node` crate fails if one is missing.
+/// Every option of `quorate start`, with the `Class` that says how a blue-green upgrade treats it.
+/// A test in the `node` crate fails if an option is missing.
 pub const CLASSES: &[(&str, Class)] = &[
     ("concurrency", Class::Mode),
     ("max-connections", Class::Limit(Unit::Count)),
@@ -67,8 +71,8 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("transaction-memory", Class::Tuning),
-    // The options below give a node's location and how it became a member, and are not copied to
-    // green.
+    // The options below give a node's location and how it became a member. A blue-green upgrade
+    // does not copy them to the new cluster.
     ("advertise-host", Class::Own),
     ("data-dir", Class::Own),
     ("ephemeral", Class::Own),
@@ -82,11 +86,13 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("share", Class::Own),
     ("sql-addr", Class::Own),
     ("standby-of", Class::Own),
-    // Green does not copy blue's tags. Otherwise an endpoint would send the clients of those tags
-    // to green before the switch.
+    // A blue-green upgrade does not copy the node tags to the new (green) cluster. Otherwise an
+    // endpoint would send clients that ask for those tags to green before green becomes the
+    // primary.
     ("tags", Class::Own),
-    // The options below are not copied to green. Either `create` sets them for green, or they are
-    // cluster settings that green gets by replication.
+    // A blue-green upgrade does not copy the options below to the new cluster. Either `quorate
+    // blue-green create` sets them itself, or they are cluster settings that the new cluster gets
+    // by replication.
     ("admin-password-file", Class::Own),
     ("ca-dir", Class::Own),
     ("cert-lifetime", Class::Own),
@@ -96,11 +102,13 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("home-regions", Class::Own),
     ("insecure", Class::Own),
     ("locality", Class::Own),
-    // Green must not copy these options, because an archive belongs to a single cluster.
+    // A blue-green upgrade must not copy these options to the new (green) cluster, because an
+    // archive belongs to a single cluster.
     ("archive", Class::Own),
     ("archive-key-file", Class::Own),
     ("archive-retention", Class::Own),
-    // The options below control how the process is run, and are not copied to green.
+    // The options below control how the process is run. A blue-green upgrade does not copy them to
+    // the new cluster.
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
     ("tiny-thresholds", Class::Own),
@@ -111,12 +119,13 @@ pub const CLASSES: &[(&str, Class)] = &[
 pub struct Value {
     /// The option's value. `None` if the node computes the default itself.
     pub value: Option<String>,
-    /// Whether a flag, a variable or the configuration file set it.
+    /// Whether the option was set explicitly, by a flag, an environment variable or the
+    /// configuration file.
     pub is_set: bool,
 }
 
-/// The options of one node that are copied to the green cluster, by name. An option is absent if
-/// the node's binary does not support it.
+/// The start options of one node that a blue-green upgrade copies to the new cluster, keyed by
+/// name. An option is absent if the node's binary does not support it.
 pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
@@ -148,15 +157,16 @@ impl Unit {
     }
 }
 
-/// The default of `--max-statement-memory`. A statement must be able to spill well before it fails.
+/// The default of `--max-statement-memory`, the memory use at which a statement fails. It is well
+/// above `query_memory`, so that a statement can spill to disk long before it reaches the limit.
 pub fn default_statement_memory(query_memory: u64) -> u64 {
     const LEAST_BYTES: u64 = 1 << 30;
     const SPILL_FACTOR: u64 = 8;
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether the values of option `name` are compatible, so that a node of the green cluster may take
-/// over the clients of a node of the blue cluster.
+/// Whether option `name` has compatible values on a node of the old (blue) cluster and a node of
+/// the new (green) cluster, so that the green node may take over the blue node's clients.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
@@ -172,9 +182,9 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     }
 }
 
-/// Lists the option differences between the blue and green clusters that block a switch, ignoring
-/// the options in `allowed`. For each option, every node must have a counterpart with a compatible
-/// value in the other cluster.
+/// Lists the differences in start options between the old (blue) and the new (green) cluster that
+/// forbid making green the primary. The options in `allowed` are ignored. For each other option,
+/// every node must have a counterpart with a compatible value in the other cluster.
 pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
     if blue.is_empty() || green.is_empty() {
         return Vec::new();
@@ -236,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn different_mode_or_lower_or_unset_limit_blocks_blue_green_switch() {
+    fn blue_green_switch_is_refused_for_a_different_concurrency_mode_or_a_lower_or_unset_limit() {
         for (name, blue, green, is_refused) in [
             ("concurrency", "locking", "[optimistic]", true),
             ("concurrency", "[optimistic]", "locking", true),

@@ -31,8 +31,9 @@ pub enum PolicyError {
 #[derive(Clone, Debug)]
 pub struct Policy {
     pub binary: Option<PathBuf>,
-    /// Whether to finalize the upgrade of all clusters once the last ring (group of clusters) has
-    /// stayed healthy for its bake time.
+    /// Whether to finalize the new cluster version on all clusters at the end of the rollout. That
+    /// happens once the last group of clusters (ring) has stayed healthy for its observation period
+    /// (bake time).
     pub finalize: bool,
     pub gates: Gates,
     pub rings: Vec<Ring>,
@@ -62,8 +63,8 @@ pub struct NodeSpec {
     /// The command, such as `ssh`, that runs `quorate` on the node's host. `None` if the node is on
     /// this host.
     pub agent: Option<Vec<String>>,
-    /// The commands that control the node's service. If `None`, the agent itself stops the process
-    /// and starts it again with the same arguments.
+    /// The commands that control the node through its service manager. If `None`, the rollout agent
+    /// on the node's host stops the process itself, and starts it again with the same arguments.
     pub service: Option<Service>,
 }
 
@@ -268,7 +269,7 @@ nodes = [
     }
 
     #[test]
-    fn policy_accepts_byte_order_mark_and_crlf() {
+    fn rollout_policy_accepts_byte_order_mark_and_crlf() {
         let policy = parse(&format!("\u{feff}{}", POLICY.replace('\n', "\r\n"))).expect("valid");
         assert_eq!(policy.binary, Some("/base/new/quorate".into()));
         assert_eq!((policy.rings[0].bake.as_secs(), policy.gates.settle.as_secs()), (5_400, 7));

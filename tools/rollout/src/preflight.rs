@@ -1,4 +1,5 @@
-//! Compares the policy and the saved state with the clusters as they are, before anything changes.
+//! The checks before a rollout changes anything: compares the policy file and the saved progress
+//! with the observed clusters.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -64,8 +65,8 @@ pub fn prepare(
     Ok(progress)
 }
 
-/// Checks the saved progress against the clusters, and returns the progress from which `--abort`
-/// starts. Only the clusters that the abort will roll back must be reachable.
+/// Checks that the saved progress matches the observed clusters, and returns the progress from
+/// which `--abort` starts. Only the clusters that the abort will roll back must be reachable.
 pub fn prepare_abort(
     policy: &Policy,
     views: &[ClusterView],

@@ -10,7 +10,7 @@ use crate::time::Time;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
     pub binary: Binary,
-    /// Keyed by cluster name.
+    /// The rollout's progress in each cluster, keyed by cluster name.
     pub clusters: BTreeMap<String, ClusterProgress>,
 }
 
@@ -24,7 +24,7 @@ pub struct ClusterProgress {
     pub previous: BTreeMap<u32, Binary>,
     /// Nodes that this rollout may have drained.
     pub drained: BTreeSet<u32>,
-    /// The process of each upgraded node, to notice its exit.
+    /// The process that each upgraded node runs, recorded so that the rollout notices if it exits.
     pub processes: BTreeMap<u32, ProcessId>,
     pub exits: u64,
 }
@@ -60,8 +60,8 @@ pub enum Stage {
     Verify,
 }
 
-/// Whether the rollout holds back the cluster version. Preventing its finalization keeps a rollback
-/// possible.
+/// Whether the rollout must keep the cluster at its current cluster version. As long as the new
+/// version is not finalized, the nodes can be rolled back to the old binary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
@@ -84,7 +84,7 @@ impl ClusterProgress {
         }
     }
 
-    /// The phase as reports show it.
+    /// The name under which reports show the cluster's upgrade phase.
     pub fn state(&self) -> &'static str {
         match self.phase {
             Phase::Pending if self.previous.is_empty() => "pending",

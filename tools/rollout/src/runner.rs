@@ -1,4 +1,5 @@
-//! Runs a rollout: the preflight, then a loop that observes, decides, saves and acts.
+//! Runs a rollout. After the initial checks, a loop observes the clusters, asks the state machine
+//! for the next step, saves the progress and performs the step.
 
 mod hosts;
 mod report;
@@ -24,7 +25,8 @@ use crate::{files, preflight};
 
 /// The interval between observations while a node is being upgraded.
 const POLL: Duration = Duration::from_millis(100);
-/// The limit on messages that are remembered to suppress repeats.
+/// The maximum number of printed messages that the runner remembers in order not to print them
+/// again.
 const MAXIMUM_SHOWN: usize = 1_000;
 
 pub struct Options {
@@ -257,7 +259,8 @@ impl<A: NodeApi> Runner<'_, A> {
         result.inspect_err(|error| self.show(format!("{name}: node {node}: {error}")))
     }
 
-    /// Deletes the recorded command lines of the clusters that can no longer be rolled back.
+    /// Deletes the node command lines that were saved for a rollback, in each cluster that can no
+    /// longer be rolled back.
     async fn clean(&self, progress: &Progress) {
         for spec in &self.policy.clusters {
             let cluster = &progress.clusters[&spec.name];

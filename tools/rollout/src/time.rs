@@ -1,4 +1,4 @@
-//! Wall-clock time as the state machine receives it.
+//! The type for wall-clock time, which the rollout's state machine receives as an input.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl std::fmt::Display for Time {
     }
 }
 
-/// A duration as `1h 30m`.
+/// Formats a duration in the style `1h 30m`.
 pub fn format(duration: Duration) -> String {
     format!("{:#}", jiff::SignedDuration::try_from(duration).unwrap_or(jiff::SignedDuration::MAX))
 }

@@ -27,13 +27,15 @@ enum Layer {
     Role,
     /// Cluster-wide services on top of the roles: membership and backup.
     Cluster,
-    /// Builds on membership and backup: replication between clusters, and the data directory.
+    /// The crates for standby replication and for the data directory. They may import the
+    /// membership and archive crates.
     Replication,
     QueryProcessor,
     Client,
-    /// Subcommands of the binary that use the types of the server.
+    /// The crates that implement subcommands of the `quorate` binary and may import the server's
+    /// crates.
     Command,
-    /// A driver is published separately, so it may import no workspace crate.
+    /// A client driver. It is published separately, so it may import no workspace crate.
     Driver,
     Node,
     Simulation,
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn node_and_simulation_may_import_roles_but_not_each_other() {
+    fn tidy_lets_node_and_simulation_crates_import_roles_but_not_each_other() {
         assert!(import("node", "journal").is_empty());
         assert!(import("tests/simulation/model", "adjudicator").is_empty());
         assert_eq!(import("node", "tests/simulation/model").len(), 1);
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn crate_in_unknown_folder_is_reported() {
+    fn tidy_reports_a_crate_in_an_unknown_folder() {
         assert_eq!(import("cellar", "libs/types"), ["this folder has no layer in the rules"]);
     }
 }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn features_that_cause_a_second_build_are_reported() {
+    fn tidy_reports_cargo_features_missing_from_workspace_hack() {
         let found = |dependencies: &[Value]| messages(dependencies, "use bytes::Bytes;");
         assert_eq!(found(&[hack(), bytes(&["serde"])]), [""; 0]);
         assert_eq!(

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn walk_skips_build_output_and_unknown_extensions() {
+    fn tidy_skips_build_output_and_files_with_unknown_extensions() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         for (path, text) in [("a/b.rs", "x"), ("target/c.rs", "x"), ("d.bin", "x"), ("e.md", "x")] {
             let path = folder.path().join(path);

@@ -30,7 +30,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "adjudicator/src/task.rs",
             "adjudicator/src/push.rs",
             "libs/transport/",
-            // These paths read tokio's clock, which the simulator controls.
+            // The code under these paths may read tokio's clock, because the simulator controls
+            // that clock.
             "cluster/membership/",
             "cluster/replication/src/service",
             "cluster/data-directory/",
@@ -47,10 +48,10 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // simulation itself reads no clock.
             "tests/simulation/core/src/main.rs",
             "tests/simulation/cluster/src/main.rs",
-            // These files read the tokio runtime's simulated time.
+            // These files may read the tokio runtime's clock, which shows simulated time.
             "tests/simulation/cluster/src/clock.rs",
             "tests/simulation/cluster/src/world.rs",
-            // The fuzzer reads the clock to limit the time that a decoder may take.
+            // The fuzzer may read the clock, because it limits the time that a decoder may take.
             "tests/simulation/fuzz/src/lib.rs",
             "xtask/",
         ],

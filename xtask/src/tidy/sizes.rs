@@ -5,8 +5,8 @@ use super::{Finding, SourceFile};
 const RULE: &str = "size";
 const MOST_LINES: usize = 1_000;
 
-/// Exempt files, such as generated tables, each with its reason. An entry that is no longer needed
-/// is a finding.
+/// The files that are exempt from the length limit, such as generated tables, each with its reason.
+/// `cargo xtask tidy` reports an entry that is no longer needed.
 const LONG_FILES: &[(&str, &str)] = &[];
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {

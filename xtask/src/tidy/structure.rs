@@ -67,7 +67,7 @@ fn starts_function(line: &str) -> bool {
         && !line.ends_with([';', '}'])
 }
 
-/// The type of a top-level `impl` block that implements no trait.
+/// If `line` begins a top-level inherent `impl` block (one without a trait), the name of its type.
 fn inherent_impl(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("impl").filter(|rest| !rest.contains(" for "))?;
     let rest =
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_functions_are_found() {
+    fn tidy_reports_long_functions() {
         let count = |body_lines: usize| {
             let body = "        step();\n".repeat(body_lines);
             let text =
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn types_with_methods_in_many_files_are_found() {
+    fn tidy_reports_types_with_methods_in_too_many_files() {
         let count = |files: usize, text: &str| {
             let file = |number| SourceFile::new(&format!("a/src/{number}.rs"), text);
             check(&(0..files).map(file).collect::<Vec<_>>()).len()

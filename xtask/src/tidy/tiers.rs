@@ -96,8 +96,8 @@ fn first_doc_test(file: &SourceFile) -> Option<usize> {
     fences.step_by(2).find(|(_, info)| is_rust(info)).map(|(line, _)| line)
 }
 
-/// Checks that the tier tables list the parts of `tests/run`, which are the arms of that script's
-/// `case $one in`.
+/// Checks that every test suite of the `tests/run` script is listed in the tables of test tiers.
+/// The suites are the arms of that script's `case $one in`.
 pub fn check_client_parts(script: &str) -> Vec<Finding> {
     let arms = script.lines().map(str::trim).skip_while(|line| *line != "case $one in");
     let parts: BTreeSet<&str> = arms

@@ -30,7 +30,7 @@ const BANNED: &[(&str, &str)] = &[
 /// Attributes that must not start a line of Rust code.
 const BANNED_CODE: &[(&str, &str)] = &[("#[ignore", "repair or remove the test")];
 
-/// Rust identifiers that must be written with the glossary's term.
+/// Pairs of a banned Rust identifier and the glossary's term that must be used instead.
 const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
     ("Addition", "RowDelta"),
     ("Bump", "CloseTimestamp"),
@@ -85,7 +85,8 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// The comment of a line. Code is exempt, because it must use the names of external APIs.
+/// The `//` comment on a line of code, or an empty string. Only comments are checked for banned
+/// words, because code must use the names of external APIs.
 fn comment(line: &str) -> &str {
     line.find("//").map_or("", |start| &line[start..])
 }
@@ -120,19 +121,19 @@ mod tests {
     }
 
     #[test]
-    fn banned_identifiers_are_found_outside_strings() {
+    fn tidy_reports_banned_identifiers_outside_strings() {
         assert_eq!(count("a.rs", "let closed = Promise::new();"), 1);
         assert_eq!(count("a.rs", "let script = \"new Promise()\";"), 0);
     }
 
     #[test]
-    fn ignored_tests_are_found() {
+    fn tidy_reports_tests_marked_ignore() {
         assert_eq!(count("a.rs", "    #[ignore]\n    fn f() {}\n"), 1);
         assert_eq!(count("a.rs", "// #[ignore] is banned\n"), 0);
     }
 
     #[test]
-    fn meaningless_file_names_are_found() {
+    fn tidy_reports_meaningless_file_names() {
         assert_eq!(count("storage/src/utils.rs", ""), 1);
         assert_eq!(count("storage/src/common/mod.rs", ""), 1);
         assert_eq!(count("storage/src/commons.rs", ""), 0);

@@ -108,7 +108,8 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
     let setup = "create table t (id int primary key); insert into t values (1)";
     client.batch_execute(setup).await.expect("created");
     let before = rows(&client, "select clock_timestamp()::text").await.remove(0);
-    // A read advances the node's watermark to the present.
+    // This read makes the node advance its watermark to the present. The stale reads below rely on
+    // that.
     assert_eq!(rows(&client, "select id from t").await, ["1"]);
     servers[0].kill();
     servers[1].kill();
@@ -129,8 +130,8 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
     assert_eq!(seen, ["1", "3"]);
 }
 
-/// All nodes are killed when their membership records are committed to the journals, but not yet
-/// durable in any node's storage.
+/// Kills all nodes at a moment when their membership records are committed to the journals, but not
+/// yet durable in any node's storage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn cluster_reforms_when_all_nodes_crash_just_after_joining() {
     let mut servers = three_nodes();

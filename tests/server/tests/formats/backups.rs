@@ -7,7 +7,8 @@ use tests::{Server, global};
 
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
-/// Starts a node on what `quorate restore` or `quorate clone` has prepared.
+/// Runs `quorate restore` or `quorate clone` (`method`) to the point `to`, and starts a node on the
+/// resulting data directory.
 fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
     let mut server = Server::prepare(deployment.options());
     let mut arguments = vec![method, "--to", to, "--archive", ARCHIVE];
@@ -100,8 +101,8 @@ async fn node_of_0_2_0_continues_its_backup() {
     let continued = fork(&deployment, "restore", "continued");
     assert_eq!(steps(&continued).await, ["1", "2", "3"]);
     assert_keeps_new_rows(&continued).await;
-    // Restore the named snapshot. The old release's retention window may have expired by now, but
-    // named snapshots do not expire.
+    // Restore the named snapshot instead of a point in time. The archive was written by an old
+    // release, so its retention window may have expired by now, but named snapshots do not expire.
     assert_eq!(steps(&fork(&deployment, "restore", "named")).await, ["1"]);
     let [clone] = deployment.open(["clone"]);
     assert_eq!(steps(&clone).await, ["1", "10"]);

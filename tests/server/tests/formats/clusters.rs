@@ -8,7 +8,7 @@ use tests::{forming, global};
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
 #[tokio::test]
-async fn node_of_0_2_0_recovers_with_every_object() {
+async fn data_directory_of_release_0_2_0_recovers_with_every_kind_of_sql_object() {
     let deployment = Deployment::unpack("0.2.0-node", &[]);
     let mut nodes = deployment.open(["node"]);
     assert_answers(&nodes[0], &CRASH).await;
@@ -24,7 +24,7 @@ async fn node_of_0_2_0_recovers_with_every_object() {
 }
 
 #[tokio::test]
-async fn three_nodes_of_0_2_0_recover_with_every_object() {
+async fn three_nodes_of_release_0_2_0_recover_with_every_kind_of_sql_object() {
     let deployment = Deployment::unpack("0.2.0-cluster", &[]);
     let mut nodes = deployment.open(["one", "two", "three"]);
     assert_eq!(forming::voters(&nodes[0]), [1, 2, 3]);

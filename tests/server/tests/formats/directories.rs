@@ -16,26 +16,26 @@ async fn format_3_directory_is_readable_and_writable() {
 }
 
 #[tokio::test]
-async fn format_3_objects_work_before_finalization() {
+async fn sql_objects_in_a_data_directory_of_format_3_work_before_upgrade_finalization() {
     let server = golden::open("format-3-objects", Options::default());
     works_as_in_the_release(server, &["filler", "objects"]).await;
 }
 
 #[tokio::test]
-async fn format_4_objects_work_after_finalization() {
+async fn sql_objects_in_a_data_directory_of_format_4_work_after_upgrade_finalization() {
     let server = golden::open("format-4-objects", Options::default());
     finalize(&server);
     works_as_in_the_release(server, &["homes", "filler", "objects"]).await;
 }
 
 #[tokio::test]
-async fn format_5_objects_work() {
+async fn sql_objects_in_a_data_directory_of_format_5_still_work() {
     let server = golden::open("format-5-objects", Options::default());
     works_as_in_the_release(server, &["homes", "filler", "objects", "objects-5"]).await;
 }
 
 #[tokio::test]
-async fn createrole_without_admin_option_manages_only_first_release_roles() {
+async fn createrole_without_admin_option_manages_only_roles_created_by_the_first_release() {
     let server = golden::open("format-3-objects", Options::default());
     let client = connect(&server).await;
     rows(&client, "create role manager createrole; create role recent; set role manager").await;

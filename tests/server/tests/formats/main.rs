@@ -34,8 +34,8 @@ fn crash(servers: &mut [Server]) {
     Deployment::wait_ready(servers);
 }
 
-/// Panics unless the node has what `spread-use.sql` wrote, and passes `quorate check`. Returns the
-/// bytes of its SSTables.
+/// Panics unless the node has the rows that the script `spread-use.sql` wrote, and passes `quorate
+/// check`. Returns the size of the node's SSTables in bytes.
 async fn assert_keeps_new_rows(server: &Server) -> u64 {
     let found = sql(server, "select name, hits from spread where id in (5000, 15000) order by id");
     assert_eq!(found.await, ["name 37 of 200|3", "again|0"]);

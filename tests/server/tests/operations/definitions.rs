@@ -19,7 +19,7 @@ fn migrate(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_before_finalization_stores_definitions_only_as_text() {
+async fn ddl_before_upgrade_finalization_stores_definitions_only_as_sql_text() {
     let server = golden::open("format-3-definitions", Options::default());
     let client = connect(&server).await;
     let ddl = "ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet';

@@ -24,8 +24,8 @@ async fn fill_and_free_the_disk() {
         .batch_execute("create table t (a int primary key, b text); insert into t values (0, 'x')")
         .await
         .expect("there is room");
-    // First leave less free space than the reserve, then none at all. In both cases commits fail,
-    // while reads and logins work.
+    // First leave less free space than the node's disk reserve, and then none at all. In both cases
+    // commits fail, while reads and logins work.
     let mut kept = 1;
     for left in [100 << 20, 0] {
         let filler = disk.fill(left);

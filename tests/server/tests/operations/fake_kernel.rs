@@ -10,11 +10,13 @@ use tests::Options;
 /// The time daemon whose `adjtimex` results are imitated. The order matches `fake_kernel.c`.
 #[derive(Clone, Copy, Debug)]
 pub enum Daemon {
-    /// Reports an error bound of zero, whatever the real offset is.
+    /// Imitates systemd-timesyncd: the kernel reports an error bound of zero, whatever the clock's
+    /// real offset is.
     Timesyncd,
-    /// Reports an unsynchronized clock.
+    /// Imitates chrony without its `rtcsync` setting: the kernel reports the clock as
+    /// unsynchronized.
     ChronyWithoutRtcsync,
-    /// The `adjtimex` call is not permitted.
+    /// Imitates a container, in which the `adjtimex` call is not permitted.
     Container,
     /// The time daemon has had no time source for an hour, and reports an error bound that has
     /// grown accordingly.

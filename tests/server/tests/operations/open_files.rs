@@ -40,7 +40,7 @@ async fn soft_open_file_limit_is_raised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_clients_leave_descriptors_for_commits() {
+async fn idle_clients_cannot_use_up_the_file_descriptors_that_commits_need() {
     for isolation in ["thread", "process"] {
         let (node, files) = start("-n", &["--qp-isolation", isolation]);
         let mut clients = Vec::new();

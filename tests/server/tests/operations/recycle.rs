@@ -133,12 +133,12 @@ fn least_duration() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn recycling_is_invisible_to_clients_with_thread_isolation() {
+async fn recycling_query_processor_threads_is_invisible_to_clients() {
     recycle(Options::default().with(&["--qp-max-age", "1s"]), least_duration()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn recycling_is_invisible_to_clients_with_process_isolation() {
+async fn recycling_query_processor_processes_is_invisible_to_clients() {
     let options = Options::secure().with(&["--qp-max-age", "1s", "--qp-isolation", "process"]);
     recycle(options, least_duration() / 2).await;
 }

@@ -88,7 +88,7 @@ fn locked_directory_is_rejected_and_its_node_keeps_running() {
 }
 
 #[test]
-fn foreign_directory_is_rejected_and_left_unchanged() {
+fn startup_rejects_another_programs_data_directory_and_leaves_it_unchanged() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("PG_VERSION"), "16\n").expect("a file");
     let (code, stderr_text) = refused(start(directory.path()));

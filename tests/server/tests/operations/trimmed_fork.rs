@@ -1,5 +1,6 @@
-//! An old primary that learns of its switchover's end only after it has trimmed the journal entries
-//! of the fork, and after the fork's transaction outcomes have expired.
+//! Tests an old primary that learns very late that its switchover has completed. By then it has
+//! trimmed the journal entries at the point where the new primary took over, and the transaction
+//! outcomes from that time have expired.
 
 use std::path::PathBuf;
 
@@ -20,7 +21,8 @@ fn named_snapshot(server: &Server, name: &str) -> PathBuf {
     path
 }
 
-/// Snapshots the standby first, so that its snapshot is not ahead of the primary's.
+/// Takes a disk snapshot of both clusters' data directories. The standby's is taken first, so that
+/// it is not ahead of the primary's.
 fn snapshot_both(primary: &Server, standby: &Server) -> [PathBuf; 2] {
     [named_snapshot(standby, "saved"), named_snapshot(primary, "saved")]
 }
@@ -37,8 +39,9 @@ async fn insert(primary: &Server, standby: &Server, sql: &str) {
     global::converge(primary, standby, COUNT).await;
 }
 
-/// Leaves the primary switching and the standby dead. If the switchover completes before the kill,
-/// both clusters are rolled back for another attempt.
+/// Starts a switchover and kills the standby during it, so that the primary stays in the role
+/// `switching`. If the switchover completes before the kill, restores both clusters to their
+/// earlier state and tries again.
 async fn interrupt_switchover(primary: &mut Server, standby: &mut Server) {
     for _ in 0..20 {
         let saved = snapshot_both(primary, standby);
@@ -60,7 +63,7 @@ async fn interrupt_switchover(primary: &mut Server, standby: &mut Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rolled_back_old_primary_with_trimmed_journals_is_fenced_and_keeps_its_commits() {
+async fn old_primary_that_committed_after_a_forgotten_switchover_is_fenced_and_keeps_its_commits() {
     let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
     let mut primary = Server::start(kernel.options());
     rows(&connect(&primary).await, "create table t (id int primary key, v text)").await;
@@ -70,7 +73,8 @@ async fn rolled_back_old_primary_with_trimmed_journals_is_fenced_and_keeps_its_c
     global::switchover(&standby);
     let promoted = named_snapshot(&standby, "promoted");
 
-    // Both clusters forget the switchover, and the primary acknowledges more commits.
+    // Restore both clusters to their state before the switchover. The primary then acknowledges
+    // more commits.
     roll_back_both(&mut primary, &mut standby, &before_switchover);
     let segments = std::fs::read_dir(primary.data_directory().join("journal")).expect("readable");
     let paths = segments.map(|entry| entry.expect("readable").path());
@@ -81,7 +85,8 @@ async fn rolled_back_old_primary_with_trimmed_journals_is_fenced_and_keeps_its_c
     for id in 1..=20 {
         insert(&primary, &standby, &format!("insert into t values ({id}, repeat('c', 1000000))"))
             .await;
-        // Each start begins a small WAL segment, which can be trimmed soon.
+        // Restart the primary halfway. Each start begins a new, small WAL segment, which fills up
+        // and can be trimmed sooner than a large one.
         if id == 10 {
             primary.stop();
             primary.restart();
@@ -90,8 +95,9 @@ async fn rolled_back_old_primary_with_trimmed_journals_is_fenced_and_keeps_its_c
     poll(LIMIT, || old_segments.iter().all(|path| !path.exists()).then_some(()))
         .expect("the journal is trimmed");
 
-    // The primary commits a second marker for the same attempt. A day later, the standby returns
-    // with the timeline that it began at the first marker.
+    // Repeat the switchover, so that the primary commits a second switchover marker for the same
+    // attempt. A day later the standby returns, restored to the state in which it had taken over as
+    // primary at the first marker.
     interrupt_switchover(&mut primary, &mut standby).await;
     primary.kill();
     kernel.set(Daemon::Timesyncd, 26 * 3_600_000);

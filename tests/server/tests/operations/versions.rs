@@ -1,4 +1,5 @@
-//! The cluster version: holding it, finalizing it, and its record in `quorate.json`.
+//! Tests the cluster version: keeping it at an old value, raising it when an upgrade is finalized,
+//! and recording it in `quorate.json`.
 
 use std::process::{Command, Output};
 
@@ -78,8 +79,8 @@ fn cluster_finalizes_automatically_once_all_nodes_agree() {
     first.restart();
     others.iter().chain([&first]).for_each(|node| wait_for(node, 3, "null"));
 
-    // Imitates a node that crashed after the prepare phase of finalization, while another node is
-    // down.
+    // Imitate a node that crashed between the two phases of finalizing a cluster version: it has
+    // prepared the new version, but not activated it. Another node is down at the same time.
     others[1].kill();
     restart_at_version_1(&mut others[0], 6);
     wait_for(&others[0], 3, "null");

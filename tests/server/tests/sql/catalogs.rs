@@ -3,7 +3,7 @@
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
-/// An object of each kind that has a catalog of its own.
+/// SQL that creates one object of each kind that has its own system catalog.
 const OBJECTS: &str = "create extension hstore;
     create role reader login password 'secret'; create role team; grant team to reader;
     alter role reader set work_mem = '8MB'; comment on role reader is 'reads';

@@ -94,7 +94,7 @@ async fn create_database_copies_its_template() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn database_ownership_connect_rules_and_forced_drop() {
+async fn databases_enforce_ownership_and_connect_rules_and_support_forced_drop() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     run(&admin, "create role ann login; create role bob login; create role eve login superuser")

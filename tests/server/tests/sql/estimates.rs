@@ -35,7 +35,7 @@ async fn number(client: &Client, sql: &str) -> u64 {
     rows(client, sql).await[0].parse().expect("a number")
 }
 
-/// The rows that the statements read from all tables and indexes.
+/// Runs `sql`, and returns the number of rows that it read from all tables and indexes.
 async fn rows_read(client: &Client, sql: &str) -> u64 {
     let total = "select (select coalesce(sum(seq_tup_read), 0) from pg_stat_user_tables)
         + (select coalesce(sum(idx_tup_read), 0) from pg_stat_user_indexes)";
@@ -146,7 +146,7 @@ async fn cached_plans_are_replaced_in_the_transaction_that_fills_their_table() {
 }
 
 #[tokio::test]
-async fn seq_scan_detects_uncounted_growth_and_triggers_a_replan() {
+async fn seq_scan_triggers_a_replan_when_the_table_is_larger_than_estimated() {
     let mut server = start();
     let client = connect(&server).await;
     run(&client, SMALL_TABLE).await;

@@ -19,7 +19,7 @@ fn grows([small, large]: [u64; 2]) -> bool {
     large > small + small / 2 + 50
 }
 
-/// Loads both sizes, and returns a session.
+/// Starts a session, and loads the test tables in both `SIZES`.
 fn loaded(server: &Server) -> Session {
     let mut session = Session::start(server);
     session.load(&SIZES);
@@ -36,7 +36,8 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
     let mut failures = Vec::new();
     for (place, mut session) in [("node", local), ("gateway", Session::start(&gateway[0]))] {
         for query in queries.iter().filter(|query| !query.grows) {
-            // To save time on the gateway node, run only the query's prepared form if it has one.
+            // On the gateway node, save time by running the query in only one form: as a prepared
+            // statement, if it has such a form.
             let skipped = if place == "gateway" { query.forms().len() - 1 } else { 0 };
             for &form in &query.forms()[skipped..] {
                 let [(small, _), (large, plan)] =

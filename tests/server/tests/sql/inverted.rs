@@ -10,7 +10,7 @@ async fn run(client: &Client, sql: &str) {
     }
 }
 
-/// Xorshift: the same numbers on every run.
+/// A xorshift random number generator, which gives the same numbers on every test run.
 struct Generator(u64);
 
 impl Generator {
@@ -127,7 +127,8 @@ async fn gin_scans_match_seq_scans_for_random_conditions() {
     )
     .await;
     insert(&client, &mut generator, 0..300).await;
-    // The indexes backfill the first 300 rows, and are maintained for the next 200.
+    // Create the indexes now, so that the index build covers the first 300 rows, and ordinary index
+    // maintenance covers the next 200.
     for index in INDEXES {
         run(&client, index).await;
     }

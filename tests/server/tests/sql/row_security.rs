@@ -18,7 +18,7 @@ const ROWS: i32 = 12;
 #[derive(Clone, Copy, Debug)]
 struct Record {
     id: i32,
-    /// A position in [`ROLES`].
+    /// The row's owner, as an index into [`ROLES`].
     owner: usize,
     level: i32,
 }
@@ -122,7 +122,7 @@ impl Policy {
     }
 
     fn concerns(&self, role: usize) -> bool {
-        // The first role is a member of the group.
+        // `ROLES[0]` is a member of `GROUP`, so the group's policies apply to it too.
         self.to == "public" || self.to == ROLES[role] || self.to == GROUP && role == 0
     }
 }
@@ -181,7 +181,9 @@ impl Model {
         self.ids(|row| self.sees(role, row))
     }
 
-    /// The expected result of an unfiltered UPDATE of a column that no policy reads.
+    /// The expected result of an UPDATE of all rows that sets a column which no policy depends on.
+    /// `reads` says whether the statement also reads the rows, so that the SELECT policies apply
+    /// too.
     fn updated(&self, role: usize, reads: bool) -> Expected {
         let touched = |row: &&Record| {
             (!reads || self.sees(role, **row)) && self.allows(role, Command::Update, **row, false)
@@ -303,7 +305,8 @@ async fn load_model(admin: &Client, model: &Model) {
 /// model.
 async fn deviations(session: &Client, model: &Model, role: usize, new: Record) -> Vec<String> {
     let visible = model.visible(role);
-    // The id of a row that the role may not see. A query must never pass that row to a function.
+    // The id of a row that the policies hide from the role. The test queries use it to check that a
+    // hidden row is never passed to a function.
     let hidden = model.rows.iter().map(|row| row.id).find(|id| !visible.contains(id));
     let hidden = hidden.unwrap_or(0).to_string();
     let mut wanted: Vec<(String, Expected, bool)> = READS

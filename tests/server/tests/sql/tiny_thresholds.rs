@@ -1,5 +1,5 @@
-//! `--tiny-thresholds` makes a few rows take the code paths for large data, with thread and process
-//! isolation.
+//! Tests that `--tiny-thresholds` makes a few rows take the code paths for large data, whether
+//! query processors are threads or processes.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tests::{Options, Server};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn tiny_thresholds_spill_and_stage_a_few_rows() {
+async fn tiny_thresholds_option_makes_a_small_transaction_spill_and_commit_as_a_large_one() {
     for isolation in ["thread", "process"] {
         let mut options = Options::default().with(&["--qp-isolation", isolation]);
         options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));

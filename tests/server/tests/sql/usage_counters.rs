@@ -23,7 +23,7 @@ async fn wait_for_rows(client: &Client, sql: &str, expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn statement_and_table_counters_work_in_both_isolation_modes() {
+async fn pg_stat_counters_work_with_query_processors_as_threads_and_as_processes() {
     for isolation in ["thread", "process"] {
         let server = Server::start(Options::default().with(&["--qp-isolation", isolation]));
         let client = connect(&server).await;

@@ -195,7 +195,7 @@ async fn ivfflat_index_has_good_recall_and_fills_the_limit() {
 }
 
 #[tokio::test]
-async fn hnsw_indexes_serve_every_distance() {
+async fn hnsw_indexes_support_every_distance_operator() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, CLUSTERS).await;
@@ -259,8 +259,8 @@ async fn hnsw_indexes_serve_every_distance() {
     assert_eq!(rows(&client, classes).await, ["hnsw|vector_l2_ops|f", "ivfflat|vector_l2_ops|t"]);
 }
 
-/// Waits until the background job has clustered the index, which shows as a search reading less
-/// than a third of the table's rows.
+/// Waits until the background job has divided the vector index's entries into clusters. The sign of
+/// that is that a search reads less than a third of the table's rows.
 async fn wait_for_lists(client: &Client, table_rows: usize) {
     let explain = "explain (analyze, costs off, timing off) select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
     let is_sorted = poll_async(Duration::from_secs(120), || async {
@@ -281,7 +281,7 @@ async fn hnsw_index_created_empty_is_clustered_in_the_background() {
     run(&client, &format!("{load} analyze c")).await;
     wait_for_lists(&client, 3000).await;
     assert!(recall(&client, "<->").await >= 90);
-    // These writes leave stale index entries.
+    // These updates and deletes leave entries in the vector index that no longer match a row.
     run(&client, "update c set e = '[900,9,9,9,9,9]' where id = 1; update c set e = null where id = 2; delete from c where id = 3").await;
     let moved = "select id from c order by e <-> '[900,9,9,9,9,9]' limit 1";
     let all = "select count(*), count(distinct id) from (select id from c order by e <-> '[1,1,1,1,1,1]' limit 9999) n";
@@ -289,7 +289,8 @@ async fn hnsw_index_created_empty_is_clustered_in_the_background() {
     assert_eq!(rows(&client, moved).await, ["1"]);
     assert_eq!(rows(&client, all).await, ["3001|3001"]);
     assert_intact(&server);
-    // Tripling the table with distant vectors requires new centroids.
+    // Triple the table with vectors that are far from the existing ones, so that the index must
+    // compute new cluster centroids.
     run(&client, "insert into c select id + 10000 * n, kind, e + array[0, 0, 0, 0, 0, 200 * n]::vector from c, generate_series(1, 2) n; analyze c").await;
     wait_for_lists(&client, 9000).await;
     assert_eq!(rows(&client, moved).await, ["1"]);

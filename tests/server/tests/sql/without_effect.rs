@@ -1,5 +1,5 @@
-//! Statements that cannot have their full effect: accepted where that is harmless, and refused
-//! where it is not.
+//! Tests statements whose effect Quorate does not fully implement. They are accepted where that is
+//! harmless, and refused where it is not.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -1,5 +1,6 @@
-//! Contended rows: writers use the hot-key queue, a snapshot advances only if the client cannot
-//! observe that, and every wait ends.
+//! Tests rows that many transactions write at once. Their writers wait in a queue per row (the
+//! hot-key queue). A writer moves to a newer snapshot only if its client cannot observe the move,
+//! and every wait ends.
 //!
 //! Checks: I1 and L1 under contention, and that optimistic writers of one row do not starve each other.
 
@@ -33,7 +34,7 @@ async fn contend(one: &Client, two: &Client, id: i32) {
 }
 
 #[tokio::test]
-async fn hot_key_queue_keeps_conflicts_rare() {
+async fn queueing_the_writers_of_a_hot_row_keeps_conflicts_rare() {
     const CLIENTS: usize = 16;
     const EACH: usize = 20;
     let (server, client) = start().await;
@@ -62,7 +63,8 @@ async fn hot_key_queue_keeps_conflicts_rare() {
     let refused: usize = join_all(tasks).await.into_iter().sum();
     let expected = (CLIENTS * EACH).to_string();
     assert_eq!(rows(&client, "select n from c where id = 1").await, [expected]);
-    // Without the hot-key queue, there would be about 8 conflicts per commit.
+    // The server queues the writers of a contended row (the hot-key queue). Without that queue,
+    // there would be about 8 conflicts per commit.
     assert!(refused < CLIENTS * EACH, "{refused} refusals for {} commits", CLIENTS * EACH);
 }
 
@@ -74,8 +76,8 @@ async fn hot_key_write_keeps_the_snapshot_if_a_row_it_read_has_changed() {
     run(&one, "begin").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     run(&two, "update c set n = 7 where id = 2").await;
-    // The hot-key queue is empty and the contended row is unchanged, so the write proceeds under
-    // the old snapshot.
+    // No other writer is queued for row 1, and the row has not changed since the snapshot, so the
+    // update keeps the old snapshot.
     run(&one, "update c set n = n + 1 where id = 1").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     assert_eq!(rows(&one, "select n from c where id = 1").await, ["1"]);
@@ -104,7 +106,8 @@ async fn hot_key_write_advances_the_snapshot_if_its_reads_are_unchanged() {
     run(&one, "begin").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     run(&two, "update c set n = 5 where id = 1").await;
-    // The rows read so far are unchanged, so the snapshot advances past the other session's commit.
+    // No row that this transaction has read so far has changed. Its update can therefore move to a
+    // newer snapshot that includes the other session's commit, instead of conflicting with it.
     run(&one, "update c set n = n + 1 where id = 1; commit").await;
     assert_eq!(rows(&one, "select n from c where id = 1").await, ["6"]);
 }
@@ -117,8 +120,8 @@ async fn hot_key_wait_is_cancellable_and_idle_holders_expire() {
     run(&one, "begin; update c set n = n + 1 where id = 1").await;
     run(&two, "set statement_timeout = 300").await;
     assert_eq!(failure(&two, "update c set n = n + 1 where id = 1").await, "57014");
-    // The session that holds the row's hot-key lock is idle. When its lease expires, the next
-    // writer proceeds, and the idle session's COMMIT fails.
+    // An idle session is at the head of the queue of this contended row's writers. When its lease
+    // on the row expires, the next writer proceeds, and the idle session's COMMIT fails.
     run(&three, "update c set n = n + 10 where id = 1").await;
     assert_eq!(failure(&one, "commit").await, "40001");
     assert_eq!(rows(&two, "select n from c where id = 1").await, ["10"]);

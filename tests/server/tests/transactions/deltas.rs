@@ -28,8 +28,8 @@ async fn start() -> (Server, Client, Client) {
     (server, one, two)
 }
 
-/// Rewrites a statement on row 1 to use `row`, so that a test can avoid keys that are already
-/// contended.
+/// Rewrites a statement on row 1 to use `row` instead. A test uses this to avoid rows that have had
+/// a conflict, because the server queues the writers of such rows.
 fn for_row(row: usize, sql: &str) -> String {
     sql.replace("id = 1", &format!("id = {row}"))
 }
@@ -42,8 +42,8 @@ async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(
     run(two, second).await;
     run(one, "commit").await;
     let result = two.batch_execute("commit").await;
-    // This is a plain commit race: callers use uncontended keys, so neither transaction waited in a
-    // hot-key queue.
+    // The two transactions race only at COMMIT. Callers use rows that have had no conflict before,
+    // so the server did not make either transaction wait for the other.
     result.map_err(|error| sqlstate(&error))
 }
 
@@ -178,7 +178,7 @@ async fn triggers_checks_and_indexes_on_a_counter_disable_deltas() {
 }
 
 #[tokio::test]
-async fn merge_option_is_declared_altered_and_shown() {
+async fn column_option_merge_delta_can_be_set_reset_and_read_from_pg_attribute() {
     let (_server, one, two) = start().await;
     let options = "select attname, attoptions from pg_attribute where attrelid = 'c'::regclass \
                    and attoptions is not null order by attnum";
@@ -188,7 +188,8 @@ async fn merge_option_is_declared_altered_and_shown() {
     run(&one, "alter table c alter column n set (merge = delta)").await;
     let add = for_row(3, ADD);
     assert_eq!(race(&one, &two, &add, &add).await, Ok(()));
-    // Counter columns added after the rows were written start from their default.
+    // In rows that existed before a `merge = delta` column was added, deltas apply to the column's
+    // default.
     run(&one, "alter table c add column late bigint default 100").await;
     run(&one, "alter table c alter column late set (merge = delta)").await;
     run(&one, "alter table c add column later bigint not null default 5 with (merge = delta)")
@@ -199,7 +200,7 @@ async fn merge_option_is_declared_altered_and_shown() {
         rows(&one, "select late, later from c where id <= 2 order by id").await,
         ["100|5", "102|3"]
     );
-    // NULL stays NULL.
+    // Adding a delta to NULL leaves the column NULL.
     run(&one, "update c set m = null where id = 1; update c set m = m + 1 where id = 1").await;
     assert_eq!(rows(&one, "select m is null from c where id = 1").await, ["t"]);
     for (sql, wanted) in [

@@ -200,8 +200,8 @@ async fn run(client: &Client, sql: &str) {
     client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
 }
 
-/// Stops the writers, and asserts that they saw only conflicts and that the table matches their
-/// model.
+/// Stops the writers. Asserts that their only errors were conflicts, and that the table has the
+/// contents that their commits imply.
 async fn assert_matches_model(client: &Client, writers: Writers) -> Model {
     let (mut model, stats) = writers.stop().await;
     assert_eq!(stats.errors, Vec::<String>::new());

@@ -11,7 +11,7 @@ async fn run(client: &Client, sql: &str) {
     }
 }
 
-/// A time after all acknowledged commits and before all later ones.
+/// Returns the current time, which is after all acknowledged commits and before all later ones.
 async fn now(client: &Client) -> String {
     rows(client, "select clock_timestamp()::text").await.remove(0)
 }

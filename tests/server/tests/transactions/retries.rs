@@ -101,8 +101,8 @@ async fn session_locks_and_explicit_blocks_prevent_retries() {
     assert_eq!(sqlstate(&error), "40001");
     let held = "select count(*) from pg_locks where locktype = 'advisory'";
     assert_eq!(rows(&fixture.client, held).await, ["1"]);
-    // Use a new node for the second case. On the old node the row now counts as contended, so the
-    // statement would wait in the row's hot-key queue.
+    // Use a new node for the second case. The old node has seen a conflict on this row, and would
+    // now queue the row's writers instead of letting them conflict.
     let fixture = Fixture::start().await;
     fixture.client.batch_execute("begin").await.expect("a block");
     fixture

@@ -1,4 +1,5 @@
-//! The guards of the web console: host and origin checks, login, TLS, access rules and limits.
+//! Tests the web console's security checks: host and origin checks, login, TLS, access rules and
+//! limits.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -126,7 +127,7 @@ impl Browser {
         response.json()["ok"].take()
     }
 
-    /// The first value of the last result.
+    /// Runs `sql` in the console, and returns the first column of the first row of its last result.
     fn value(&self, sql: &str) -> String {
         let outcome = self.outcome(sql);
         assert!(outcome["error"].is_null(), "{sql}: {outcome}");
@@ -140,7 +141,7 @@ impl Browser {
 }
 
 #[test]
-fn console_refuses_other_hosts_and_origins_in_both_modes() {
+fn console_refuses_other_hosts_and_origins_in_secure_and_insecure_mode() {
     for options in [Options::default(), Options::secure()] {
         let server = Server::start(options);
         let password = if server.is_secure() { server.password() } else { String::new() };

@@ -1,4 +1,4 @@
-//! Details of the protocol that drivers act on.
+//! Tests the details of the wire protocol on which client drivers depend.
 
 use tests::wire::{Wire, errors, frontend, shape, values};
 use tests::{Options, Server};

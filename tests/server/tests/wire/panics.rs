@@ -1,7 +1,7 @@
-//! A panic in one session ends that session only.
+//! Tests that a panic in one session ends only that session.
 //!
-//! In debug builds, a comment in a statement can trigger a panic at named sites. Release builds
-//! have no such sites.
+//! In debug builds, an SQL comment in a statement can trigger a panic at a named place in the code.
+//! Release builds ignore such comments.
 
 use std::collections::HashMap;
 
@@ -47,8 +47,8 @@ async fn panic_ends_only_its_own_session() {
             outcomes.insert((place, protocol), reported);
         }
     }
-    // A binary without panic sites is a release build, which is tested only if `QUORATE_BIN` names
-    // it.
+    // If no statement triggered a panic, the binary is a release build, which has no injected
+    // panics. That is expected only if `QUORATE_BIN` names the binary.
     if outcomes.values().all(Option::is_none) {
         assert!(std::env::var_os("QUORATE_BIN").is_some(), "a debug build has panic sites");
         return;

@@ -182,8 +182,8 @@ fn wrong_cancel_keys_have_no_effect_or_response() {
     assert_eq!(wire.until_ready().iter().filter(|message| message.kind == 'E').count(), 0);
 }
 
-/// Sends mutated versions of driver messages: statements, portals and all three COPY formats.
-/// Covers W5 and W11 of SECURITY.md.
+/// Sends randomly mutated versions of driver messages: statements, portals and all three COPY
+/// formats. This covers the threats W5 and W11 in `SECURITY.md`.
 #[test]
 fn mutated_messages_cause_no_panic() {
     const SEQUENCES: u32 = 25_000;
@@ -364,7 +364,8 @@ async fn privileges_are_checked_for_every_action() {
         let code = failure(&plain, sql).await;
         assert!(["42501", "0A000"].contains(&code.as_str()), "{sql}: {code}");
     }
-    // As in PostgreSQL, GRANT without the grant option is a warning and grants nothing.
+    // As in PostgreSQL, a GRANT by a role that lacks the grant option gives a warning and grants
+    // nothing.
     admin.batch_execute("create role other").await.expect("a role");
     plain.batch_execute("grant select on s.t to other, public").await.expect("a warning");
     let granted = "select has_table_privilege('other', 's.t', 'select')";

@@ -13,7 +13,7 @@ pub const MAX_TRANSACTIONS: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     Waiting,
-    /// Has taken its snapshot.
+    /// The transaction has taken its snapshot, but has not ended.
     Begun,
     Done,
 }

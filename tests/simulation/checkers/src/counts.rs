@@ -20,7 +20,7 @@ pub struct Change {
     pub completed: u32,
 }
 
-/// A counter's value as a transaction read it, before its own changes.
+/// The value that a transaction read from a counter, before it changed the counter itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterRead {
     pub transaction: u64,
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn counter_read_includes_committed_changes_and_may_include_unknown_ones() {
+    fn counter_checker_requires_committed_increments_and_allows_those_of_unknown_outcome() {
         let changes = [
             change(1, 5, Status::Committed, (0, 1)),
             change(2, -3, Status::Unknown, (0, 1)),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn counter_is_exact_once_all_outcomes_are_known() {
+    fn counter_checker_requires_the_exact_sum_once_all_outcomes_are_known() {
         let changes =
             [change(1, 5, Status::Committed, (0, 1)), change(9, 6, Status::Committed, (4, 5))];
         let faults = |value| check(0, &changes, &[read(value, (4, 5))], true).len();

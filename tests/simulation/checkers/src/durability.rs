@@ -17,15 +17,15 @@ pub enum Reported {
 /// A durability violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Acknowledged, but in no journal.
+    /// The transaction was acknowledged as committed, but is in no journal.
     Lost { transaction: u64, tau_commit: u64 },
     /// The commit was acknowledged with a timestamp that differs from the one in its journal.
     Moved { transaction: u64, acknowledged: u64, held: u64 },
-    /// Refused, but in a journal.
+    /// The transaction was reported as refused, but is in a journal.
     Refused { transaction: u64, tau_commit: u64 },
-    /// In the journals more than once.
+    /// The transaction appears in the journals more than once.
     Twice { transaction: u64 },
-    /// In a journal, although no client sent it.
+    /// The transaction is in a journal, although no client sent it.
     Unsent { transaction: u64 },
 }
 

@@ -4,9 +4,10 @@
 /// The kind of dependency that an edge stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reason {
-    /// An edge that is not a dependency between transactions, and is left out of reported cycles.
-    /// It leads from a transaction's begin to its commit, or out of a hub (an auxiliary node with
-    /// an edge to each append of a key that was never read).
+    /// An edge that only gives the graph its structure. It is not a dependency between
+    /// transactions, so reported cycles leave it out. It leads either from a transaction's begin to
+    /// its commit, or from a key's auxiliary node (hub) to an append to that key which no
+    /// transaction read.
     Structural,
     WriteWrite,
     WriteRead,
@@ -31,7 +32,7 @@ pub(crate) struct Edge {
     pub reason: Reason,
 }
 
-/// Collects edges.
+/// Collects the edges from which a `Graph` is built.
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
     edges: Vec<RawEdge>,
@@ -148,10 +149,11 @@ impl Graph {
         found
     }
 
-    /// The shortest cycle through any of the component's `MAX_STARTS` lowest-numbered nodes.
+    /// Finds the shortest cycle in a strongly connected component. To bound the time, it considers
+    /// only cycles through the component's `MAX_STARTS` lowest-numbered nodes.
     pub fn shortest_cycle(&self, component: &[u32]) -> Vec<Step> {
-        /// The most nodes to search from. More searches could only find a shorter example cycle in
-        /// a huge component.
+        /// The maximum number of graph nodes from which a search for a cycle starts. One cycle is
+        /// enough as an example, and more searches could only find a shorter one.
         const MAX_STARTS: usize = 64;
         let mut best: Vec<Step> = Vec::new();
         let mut members = component.to_vec();
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn graph_finds_components_and_their_shortest_cycles() {
+    fn dependency_graph_finds_strongly_connected_components_and_their_shortest_cycles() {
         let mut builder = Builder::default();
         for (from, to) in [(0, 1), (1, 2), (2, 0), (2, 3), (3, 4), (4, 3), (5, 0)] {
             builder.add(from, to, Reason::Structural, 0);

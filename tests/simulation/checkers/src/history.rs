@@ -1,5 +1,5 @@
-//! A client-side history: transactions of list-append operations, in the order of one observer's
-//! log.
+//! A history as the clients saw it: transactions that read lists and append to them, in the order
+//! in which a single observer logged them.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 pub enum Status {
     /// The commit was acknowledged to the client.
     Committed,
-    /// Certainly aborted.
+    /// The transaction certainly aborted.
     Failed,
     /// The transaction may have committed or aborted. This is also the status of a transaction that
     /// never completed.
@@ -22,8 +22,8 @@ pub enum Status {
 pub enum Operation {
     /// Appends a value that is unique for this key.
     Append { key: u64, value: u64 },
-    /// Reads the whole list, including own appends. Only the reads of committed transactions are
-    /// checked.
+    /// Reads the whole list, including the values that this transaction has appended. Only the
+    /// reads of committed transactions are checked.
     Read { key: u64, list: Box<[u64]> },
 }
 
@@ -33,9 +33,11 @@ pub struct Transaction {
     /// The client that ran the transaction. Each client runs one transaction at a time.
     pub process: u32,
     pub status: Status,
-    /// The event number just before the transaction was sent.
+    /// The position in the history's sequence of events at which the transaction was about to be
+    /// sent.
     pub invoked: u32,
-    /// The event number at which its outcome was reported.
+    /// The position in the history's sequence of events at which the transaction's outcome was
+    /// reported.
     pub completed: Option<u32>,
     pub operations: Vec<Operation>,
 }

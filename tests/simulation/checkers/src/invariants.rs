@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 /// The result of checking an invariant. The error describes the violation.
 pub type Verdict = Result<(), String>;
 
-/// The balances sum to `total`, and none is negative. Balances are two's complement, so that an
-/// overdraft is detected.
+/// Checks that the balances sum to `total`, and that none is negative. A balance is a signed number
+/// stored in a `u64`, so that an overdraft can be detected.
 pub fn bank(balances: &[(u64, u64)], accounts: u64, total: u64) -> Verdict {
     if balances.len() as u64 != accounts {
         return Err(format!("{} accounts are seen, there are {accounts}", balances.len()));
@@ -21,7 +21,8 @@ pub fn bank(balances: &[(u64, u64)], accounts: u64, total: u64) -> Verdict {
     Ok(())
 }
 
-/// The successor links form one cycle through all elements.
+/// Checks that the `successors`, which are pairs of an element and the next one, form a single
+/// cycle through all elements.
 pub fn ring(successors: &[(u64, u64)], elements: u64) -> Verdict {
     if successors.len() as u64 != elements {
         return Err(format!("{} elements are seen, there are {elements}", successors.len()));
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_invariant_requires_one_cycle_through_all_elements() {
+    fn linked_ring_checker_requires_one_cycle_through_all_elements() {
         assert!(ring(&[(0, 2), (1, 0), (2, 1)], 3).is_ok());
         assert!(ring(&[(0, 1), (1, 0), (2, 2)], 3).is_err());
         assert!(ring(&[(0, 1), (1, 2), (2, 1)], 3).is_err());

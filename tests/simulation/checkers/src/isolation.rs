@@ -2,8 +2,8 @@
 //!
 //! This module builds the dependency graph that the crate documentation describes. Failed
 //! transactions add no edges. A transaction with an unknown outcome may have committed, so its
-//! writes get incoming edges, and also outgoing edges once another transaction has read them. Its
-//! reads are ignored, and it precedes nothing in real time.
+//! writes get incoming edges, and also outgoing edges once another transaction has read them. The
+//! reads of such a transaction are ignored, and no transaction is ordered after it by real time.
 
 use crate::graph::{Builder, Graph, Reason};
 use crate::history::{History, Status};
@@ -39,8 +39,8 @@ impl Level {
     }
 }
 
-/// Numbers the nodes of the dependency graph: first the transactions, then the real-time events,
-/// then two auxiliary nodes (hubs) per key.
+/// Assigns numbers to the nodes of the dependency graph. The transactions come first, then the
+/// events that represent real-time order, and then two auxiliary nodes (hubs) for each key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     is_serializable: bool,
@@ -75,7 +75,7 @@ impl Layout {
     }
 
     /// The transaction that a node of the dependency graph belongs to. `None` for the auxiliary
-    /// nodes (events and hubs), which belong to no transaction.
+    /// nodes, which represent real-time events or the unread appends of a key.
     pub fn transaction(&self, node: u32) -> Option<u32> {
         let transaction = if self.is_serializable { node } else { node / 2 };
         (transaction < self.transactions).then_some(transaction)
@@ -153,8 +153,9 @@ fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The auxiliary graph node (hub) that links the last writer of a key whose append was read to all
-/// appends of that key that were never read. Hubs keep the number of edges linear.
+/// The auxiliary graph node (hub) that stands for all appends to `key` that no transaction read.
+/// The writer of the last value that was read gets one edge to the hub, and the hub gets one edge
+/// to each unread append. This keeps the number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }
@@ -214,9 +215,10 @@ fn add_read_edges(
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // The reader itself made one of the appends that were never read, so an edge to the
-                // node that stands for all of them (the hub) would order the reader before itself.
-                // Add direct edges to the other writers instead.
+                // A read is normally ordered before all unread appends of its key by one edge to an
+                // auxiliary node (the hub). Here the reader made one of those appends itself, so
+                // that edge would order the reader before itself. Add direct edges to the other
+                // writers instead.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);

@@ -1,5 +1,5 @@
-//! The timestamp oracle: replays commits in `tau_commit` order into a map, and compares every read
-//! with it.
+//! The timestamp oracle, a checker that replays commits in `tau_commit` order into a map, and
+//! compares every read with that map.
 //!
 //! It uses timestamps that clients do not see, so it is exact for point reads, scans and absent
 //! rows.
@@ -40,16 +40,16 @@ pub enum ClientEvent {
     Acknowledged { transaction: u64, tau_commit: u64 },
 }
 
-/// A violation that the oracle has found.
+/// A violation that was found by replaying the commits in timestamp order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A commit at or before its own snapshot.
+    /// A transaction's commit timestamp is not later than its snapshot timestamp.
     Backwards { transaction: u64, tau_start: u64, tau_commit: u64 },
     /// Two concurrent transactions wrote the same key.
     Overlap { key: u64, first: u64, second: u64 },
     /// A key that a serializable transaction read was written between its snapshot and its commit.
     ReadOverwritten { key: u64, reader: u64, writer: u64 },
-    /// A read that differs from the model.
+    /// A read returned other rows than the commit history implies.
     WrongRead { observation: Observation, expected: Vec<(u64, u64)> },
     /// A transaction began after a commit was acknowledged, but its `tau_start` is below that
     /// commit's `tau_commit`.
@@ -88,7 +88,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// All versions of all keys.
+/// A reference model of the database, which holds all versions of all keys.
 #[derive(Debug, Default)]
 pub struct Model {
     /// Each key's versions, in commit order.
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn oracle_detects_overlaps_overwritten_reads_and_stale_snapshots() {
+    fn history_checker_detects_concurrent_writes_overwritten_reads_and_stale_snapshots() {
         assert_eq!(check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 10, 20, 5, 2)]), []);
         let overlap = check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 9, 20, 5, 2)]);
         assert_eq!(overlap, [Fault::Overlap { key: 5, first: 1, second: 2 }]);

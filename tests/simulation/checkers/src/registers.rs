@@ -1,4 +1,5 @@
-//! Converts a history of registers to one of list appends.
+//! Converts a history of register operations (reads and overwrites of single values) to a history
+//! of list appends, which the isolation checker can check.
 //!
 //! A register read shows only the last value, so the version order comes from `tau_commit`. Given
 //! that order, reading a value is equivalent to reading the list of all versions up to it.
@@ -14,7 +15,7 @@ pub enum Access {
     Read { key: u64, value: Option<u64> },
 }
 
-/// One transaction over registers.
+/// One transaction that reads and overwrites single values (registers).
 #[derive(Clone, Debug)]
 pub struct RegisterTransaction {
     pub process: u32,

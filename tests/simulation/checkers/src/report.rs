@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Kinds of anomalies, with the names that Adya and Elle use.
+/// The kinds of isolation anomalies. The names are those of Adya's thesis on isolation levels and
+/// of Elle, Jepsen's isolation checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// A cycle of write-write dependencies.
@@ -16,7 +17,7 @@ pub enum Class {
     G1c,
     /// A cycle with exactly one read-write dependency.
     GSingle,
-    /// A cycle with several read-write dependencies, none of them adjacent.
+    /// A dependency cycle with several read-write edges, no two of which are adjacent.
     GNonadjacent,
     /// A cycle with adjacent read-write dependencies. Snapshot isolation allows it.
     G2Item,
@@ -61,7 +62,7 @@ pub enum Basis {
     RealTime,
 }
 
-/// One anomaly.
+/// One isolation anomaly that the checker has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub class: Class,
@@ -73,8 +74,9 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The anomaly's name as the Elle checker would print it: the class, with a suffix if the cycle
-    /// depends on process order or real-time order.
+    /// The anomaly's name as Elle, Jepsen's isolation checker, would print it: the class, with a
+    /// suffix if the cycle depends on the order within one client (process order) or on real-time
+    /// order.
     pub fn name(&self) -> String {
         match self.basis {
             Basis::Data => self.class.name().to_owned(),
@@ -103,11 +105,12 @@ pub struct Counters {
     pub write_read: u64,
     pub read_write: u64,
     /// The number of groups of transactions that have no serial order, as in write skew. Snapshot
-    /// isolation allows them, and they show that the workload had contention.
+    /// isolation allows such groups, and their presence shows that the workload had contention.
     pub skews: u64,
 }
 
-/// The coverage that a history needs for a *valid* verdict to be meaningful.
+/// The minimum numbers of transactions, reads and dependencies that a history must contain. With
+/// fewer, finding no anomaly proves little.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MinimumCoverage {
     pub committed: u64,
@@ -155,7 +158,8 @@ impl Report {
         }
     }
 
-    /// Describes each counter that is below its minimum. Empty if the coverage is sufficient.
+    /// Describes each coverage counter that is below its minimum, which means that the history
+    /// tested too little. The result is empty if all minimums are met.
     pub fn vacuity(&self, minimums: &MinimumCoverage) -> Vec<String> {
         let counters = &self.counters;
         let ended = counters.committed + counters.failed;

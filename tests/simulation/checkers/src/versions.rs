@@ -1,16 +1,17 @@
-//! Infers each key's version order from the reads, and finds the anomalies that need no dependency
-//! graph.
+//! Infers each key's version order from the reads, and finds the anomalies that can be found
+//! without a dependency graph.
 //!
-//! Every read returns the whole list, so the longest read of a key gives its version order. If the
-//! transaction that wrote the last element of that read appended more elements, those come next.
-//! All other appends that were never read come after them, in unknown order.
+//! Each key holds a list, and every read returns the whole list. The longest list read from a key
+//! therefore gives the order of its appends. If the transaction that wrote the last element of that
+//! list appended more elements, those come next. All other appends that were never read come after
+//! them, in unknown order.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::history::{History, Operation, Status, Transaction};
 use crate::report::{Basis, Class, Report};
 
-/// One element of a list.
+/// One value that a transaction (`writer`) appended to a list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Version {
     pub value: u64,
@@ -22,12 +23,13 @@ pub(crate) struct Version {
 pub(crate) struct KeyVersions {
     pub key: u64,
     pub order: Vec<Version>,
-    /// Appends that no read shows, except those of failed transactions.
+    /// The appends to this key whose values no read returned. Appends of failed transactions are
+    /// not included.
     pub unobserved: Vec<Version>,
 }
 
-/// A read by a committed transaction, reduced to the number of the key's versions that it saw, not
-/// counting its own appends.
+/// A read by a committed transaction. The list that it returned is reduced to its length (`seen`),
+/// not counting the reader's own appends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
     pub reader: u32,
@@ -39,7 +41,7 @@ pub(crate) struct ReadAt {
 pub(crate) struct Versions {
     pub keys: Vec<KeyVersions>,
     pub reads: Vec<ReadAt>,
-    /// For each transaction, whether another one read any of its appends.
+    /// For each transaction, whether another transaction read a value that it appended.
     pub applied: Vec<bool>,
 }
 
@@ -55,7 +57,8 @@ struct Seen<'h> {
     reader: u32,
     key: u64,
     list: &'h [u64],
-    /// The number of elements before the reader's own appends.
+    /// The number of elements at the start of `list` that other transactions appended. The reader's
+    /// own appends follow them.
     external: usize,
 }
 
@@ -65,7 +68,8 @@ struct Inference<'h> {
     report: &'h mut Report,
 }
 
-/// Infers the version order, and reports the anomalies found along the way.
+/// Infers the order of the appends to each key from the lists that were read, and reports the
+/// anomalies found along the way.
 pub(crate) fn infer(history: &History, strong: bool, report: &mut Report) -> Versions {
     let mut inference = Inference { history, writers: writers(history), report };
     let mut seen = Vec::new();
@@ -105,8 +109,8 @@ impl<'h> Inference<'h> {
         self.report.add(class, Basis::Data, transactions, witness);
     }
 
-    /// Checks one transaction for internal consistency, and adds its first valid read of each key
-    /// to `seen`.
+    /// Checks that one transaction's reads agree with its own earlier reads and appends. Adds its
+    /// first valid read of each key to `seen`.
     fn transaction(&mut self, index: u32, one: &'h Transaction, seen: &mut Vec<Seen<'h>>) {
         let at = index as usize;
         let mut known: BTreeMap<u64, (Option<&[u64]>, Vec<u64>)> = BTreeMap::new();
@@ -251,8 +255,9 @@ impl<'h> Inference<'h> {
                 }
                 let versions = &mut keys[dense[key] as usize];
                 let version = Version { value: *value, writer: index as u32 };
-                // If this unread append comes from the transaction that wrote the last element
-                // read, it directly follows that element in the version order.
+                // No transaction read this append, so its place in the list is unknown, with one
+                // exception. If its transaction also wrote the last element of the longest list
+                // that was read, the append directly follows that element.
                 let listed = longest[key].len();
                 let continues = listed > 0
                     && versions
@@ -345,8 +350,9 @@ impl<'h> Inference<'h> {
             let one = &self.history.transactions[version.writer as usize];
             one.completed.filter(|_| one.status == Status::Committed)
         };
-        // For each key and each prefix length: the earliest acknowledged append outside that
-        // prefix.
+        // For each key and each prefix of its list, find the append outside that prefix that was
+        // acknowledged first. A read that returned only that prefix must have been sent before this
+        // acknowledgement.
         let missing: Vec<Vec<Option<(u32, Version)>>> = versions
             .keys
             .iter()

@@ -18,8 +18,9 @@ use crate::verdict::Outcome;
 /// CPU seconds.
 const RUN_LIMIT: Duration = Duration::from_secs(300);
 
-/// The coverage points (notable events) that a batch of simulations over all fault mixes must
-/// reach. If one is missed, a pass proves little.
+/// The notable events (coverage points) that must each occur at least once when many seeds are
+/// simulated with all fault mixes. If one never occurs, the simulations have not tested it, and the
+/// absence of violations proves little.
 pub const EXPECTED_MARKS: [&str; 24] = [
     "all lost power",
     "clock stepped",
@@ -47,8 +48,8 @@ pub const EXPECTED_MARKS: [&str; 24] = [
     "sync failed",
 ];
 
-/// The coverage points for membership changes. They are counted only while faults are being
-/// injected.
+/// The notable events (coverage points) that simulations of membership changes must reach. They are
+/// counted only while faults are being injected.
 pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: joined: full node",
     "membership: joined: witness",
@@ -65,7 +66,8 @@ pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: read from a storage shard",
 ];
 
-/// The coverage points of the simulator itself and of the production code that it runs.
+/// The notable events (coverage points) that the simulations must reach, both in the simulator
+/// itself and in the production code that it runs.
 fn expected_marks() -> impl Iterator<Item = &'static str> {
     EXPECTED_MARKS.into_iter().chain(MEMBERSHIP_MARKS).chain(Mark::ALL.map(Mark::name))
 }
@@ -78,7 +80,7 @@ pub struct CampaignOptions {
     pub first: u64,
     pub seeds: u64,
     pub plan: Option<String>,
-    /// An index into [`MUTANTS`].
+    /// The deliberate bug to inject, if any, as an index into [`MUTANTS`].
     pub mutant: Option<usize>,
     pub threads: usize,
     /// No further seeds are started after this many have failed.
@@ -123,13 +125,15 @@ impl Campaign {
         }
     }
 
-    /// The coverage points that no seed reached, and the fault injection sites that never fired.
+    /// The expected notable events (coverage points) that occurred with no seed, and the fault
+    /// injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let all = expected_marks().chain(Site::ALL.map(Site::name));
         all.filter(|mark| !self.marks.contains_key(*mark)).collect()
     }
 
-    /// A summary of the coverage points that were reached and the fault injection sites that fired.
+    /// A line that says how many of the expected notable events (coverage points) occurred, and how
+    /// many fault injection sites fired.
     pub fn coverage(&self) -> String {
         let missing = self.missing();
         let (mut sites, mut marks) = (0, 0);
@@ -192,7 +196,7 @@ pub fn run_in_child(options: &CampaignOptions, seed: u64) -> Outcome {
     }
 }
 
-/// Runs all seeds, and calls `on_progress` after each.
+/// Simulates all seeds of `options`, and calls `on_progress` after each seed.
 pub fn campaign(options: &CampaignOptions, on_progress: impl Fn(&Campaign) + Sync) -> Campaign {
     let next = AtomicU64::new(options.first);
     let sum = Mutex::new(Campaign::default());
@@ -218,7 +222,7 @@ pub fn campaign(options: &CampaignOptions, on_progress: impl Fn(&Campaign) + Syn
     sum
 }
 
-/// Serializes a run's outcome for the parent process.
+/// Serializes a simulation's outcome as text, which this child process prints for its parent.
 pub fn report(outcome: &Outcome) -> String {
     let Outcome { seed, mix, digest, lines, simulated_nanos, committed, skews, .. } = outcome;
     let mut text = format!(

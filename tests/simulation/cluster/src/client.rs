@@ -84,8 +84,8 @@ pub struct Context {
     pub record: Arc<Mutex<Record>>,
     /// The machines that serve SQL.
     pub endpoints: Arc<Mutex<Vec<u64>>>,
-    /// Set once faults and membership changes are over, to tell the clients to run their final
-    /// checks.
+    /// Set once faults and membership changes are over. It tells the simulated clients to run their
+    /// final checks.
     pub is_finishing: Arc<AtomicBool>,
 }
 
@@ -216,8 +216,8 @@ impl Client {
         self.context
             .trace
             .line(format_args!("client {} node {node} T{number} {kind:?}", self.index));
-        // The real `tau_start` is filled in once the snapshot is known. Until then, `u64::MAX`
-        // passes every check for stale snapshots.
+        // Record the start with `u64::MAX` as a placeholder for `tau_start`, which is filled in
+        // once the snapshot is known. The placeholder can never be reported as a stale snapshot.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
             record.client_events.push(ClientEvent::Began { transaction: number as u64, tau_start });

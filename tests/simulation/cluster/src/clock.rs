@@ -16,7 +16,7 @@ pub const START: u64 = 1_000 * SECOND;
 pub struct Skew {
     /// Nanoseconds that the clock is ahead.
     pub offset: AtomicI64,
-    /// How fast the clock runs, in parts per million above true time.
+    /// The clock's drift: how much faster than true time it runs, in parts per million.
     pub drift: AtomicI64,
     pub bound: u64,
 }

@@ -20,7 +20,8 @@ pub struct Delivered(Arc<Mutex<State>>);
 struct State {
     trace: Trace,
     entries: BTreeMap<(JournalId, Position), Arc<JournalEntry>>,
-    /// The last position delivered, for each node, start of that node's process, and journal.
+    /// The last journal position delivered, keyed by node, incarnation (one start of the node's
+    /// process) and journal.
     last: BTreeMap<(u64, u64, JournalId), Position>,
     /// Which node led a journal in a term.
     leaders: BTreeMap<(JournalId, u64), u64>,

@@ -1,8 +1,8 @@
-//! Uses the seed to decide which fault injection sites fire and when, and records the coverage
-//! points that are reached.
+//! Decides from the seed which fault injection sites (hooks in the production code) fire, and when.
+//! Also records the notable events (coverage points) that occur.
 //!
-//! Each site is enabled in one of four simulations, and then fires at a low rate. No site fires
-//! after the fault phase.
+//! Each site is enabled in a quarter of the simulations, and then fires at a low rate. No site
+//! fires once fault injection has ended.
 
 use parking_lot::Mutex;
 use runtime::fault_injection::{self, FaultInjector, Mark, Site};
@@ -34,7 +34,7 @@ impl FaultInjector for SeededInjector {
     }
 }
 
-/// How often an enabled site fires, per thousand calls.
+/// The probability, in thousandths, that an enabled fault injection site fires when it is reached.
 fn per_mille(site: Site) -> u64 {
     match site {
         Site::LogBatchOfOne | Site::DeliverySplit => 300,

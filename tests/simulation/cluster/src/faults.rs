@@ -8,7 +8,8 @@ use crate::client::CLIENTS;
 use crate::net::Link;
 use crate::world::World;
 
-/// The interval at which each fault may occur.
+/// The interval at which the simulator decides at random, for each kind of fault, whether to inject
+/// it.
 const FAULT_INTERVAL: u64 = 10 * MILLI;
 
 /// An action that is scheduled for a later time.
@@ -269,7 +270,8 @@ impl World {
     fn step_clock(&mut self) {
         let index = self.any();
         let bound = self.plan.clock_bound;
-        // The offset uses at most nine tenths of the error bound, which leaves a tenth for drift.
+        // The clock's offset uses at most nine tenths of its error bound, which leaves a tenth for
+        // drift. Only a plan with `clocks_beyond` exceeds the bound.
         let furthest = if self.plan.clocks_beyond { bound * 20 } else { bound * 9 / 10 };
         let offset = self.random.below(2 * furthest + 1) as i64 - furthest as i64;
         let skew = &self.machines[index].skew;

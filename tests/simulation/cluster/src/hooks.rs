@@ -1,5 +1,5 @@
-//! Hooks into a simulated node that record its activity for the checkers, shrink its limits, and
-//! inject the plan's deliberate bug, if any.
+//! Hooks that the simulator installs in each node. They record the node's activity for the
+//! checkers, lower its size limits, and inject the simulation's deliberate bug, if it has one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,8 +122,9 @@ impl JournalSink for RecordingSink {
     }
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
-        // No simulation is large enough to reach the crossbar's real backlog limit. To cover back
-        // pressure anyway, a third of the seeds apply it at a tiny backlog.
+        // No simulation is large enough to reach the crossbar's real backlog limit. To test back
+        // pressure anyway, a third of the seeds delay deliveries as soon as the backlog exceeds
+        // `SMALL_BACKLOG_BYTES`.
         let is_slow =
             self.setup.plan.seed % 3 == 1 && self.crossbar.backlog_bytes() > SMALL_BACKLOG_BYTES;
         if !is_slow {

@@ -22,7 +22,7 @@ use transport::{Io, Sockets};
 
 use crate::trace::{Trace, mix};
 
-/// The most bytes in flight or unread in one direction.
+/// The maximum number of bytes that may be in flight or unread in one direction of a connection.
 const WINDOW: usize = 256 << 10;
 const SEGMENT: usize = 64 << 10;
 /// The limit on connections that wait for a listener to accept them.
@@ -51,9 +51,9 @@ struct State {
     now: u64,
     random: Random,
     trace: Trace,
-    /// The maximum normal delay.
+    /// The maximum delay of a network message in the absence of faults.
     delay: u64,
-    /// How many of every thousand TCP segments are lost.
+    /// The number of TCP segments per thousand that are lost.
     loss: u64,
     links: BTreeMap<(u64, u64), Link>,
     pipes: BTreeMap<u64, Pipe>,
@@ -271,8 +271,8 @@ impl Net {
         }
     }
 
-    /// Prepares for a process start: removes the node's listeners and resets the connections from
-    /// before a power loss.
+    /// Prepares the network for a new process on `node`: removes the node's listeners, and resets
+    /// the connections that were left open when it lost power.
     pub fn begin(&self, node: u64) {
         self.end(node);
         self.break_where(|pipe| (pipe.from == node || pipe.to == node) && pipe.silent);

@@ -64,7 +64,8 @@ pub struct Node {
 /// Why a process ended by itself.
 #[derive(Clone, Debug)]
 pub enum Exit {
-    /// Faults interrupted all of a joining node's attempts to fetch a snapshot.
+    /// The node gave up joining, because injected faults interrupted all its attempts to fetch a
+    /// copy of the data.
     JoinInterrupted,
     Error(NodeError),
 }

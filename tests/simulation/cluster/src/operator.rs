@@ -25,12 +25,13 @@ use crate::{repair, sick_leader};
 /// A node that the simulated operator has stopped is restarted after this long, even if the other
 /// nodes have not yet trimmed log entries that it needs.
 const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
-/// How many journal positions beyond a stopped node's own the log must be trimmed, to be sure that
-/// the node can no longer catch up from the log. The margin is needed because logs are trimmed less
-/// precisely than requested.
+/// A stopped node counts as unable to catch up from the log once the other nodes have trimmed this
+/// many entries beyond its position. The margin is needed because logs are not trimmed at exactly
+/// the requested position.
 const TRIM_MARGIN: u64 = 12;
 
-/// One entry of a plan's script. The numbers identify machines, counting from 1.
+/// One operation in the simulated operator's script, as written in a plan file. The numbers in it
+/// identify machines, counting from 1.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
@@ -41,16 +42,19 @@ pub enum Operation {
     /// One of these machines is decommissioned. In half of the simulations, the machine is
     /// destroyed first.
     Remove(Vec<usize>),
-    /// One of these machines stays down until the others have trimmed entries that it needs.
+    /// One of these machines is stopped, and stays down until the other nodes have trimmed log
+    /// entries that it needs to catch up.
     Outage(Vec<usize>),
-    /// Half of the machines are destroyed, and the quorum is recovered.
+    /// Half of the machines are destroyed, and the operator restores the quorum with the `recover`
+    /// command.
     LoseHalf,
     /// A voter is destroyed, and the cluster repairs itself without a command.
     LoseVoter,
     /// A zone stays down until the cluster has repaired itself, and then comes back. The operator
     /// gives no command.
     ZoneOutage,
-    /// The disk of the first journal's leader is full for a while, and the node must step down.
+    /// The disk of the first journal's leader is full for a while. That node must give up its
+    /// leadership.
     SickLeader,
     WaitMs(u64),
 }
@@ -172,7 +176,7 @@ enum Step {
     Mark(&'static str),
 }
 
-/// The state of the current step.
+/// The simulated operator's progress in the current step of its script.
 #[derive(Default)]
 struct Progress {
     started: Option<u64>,
@@ -360,7 +364,8 @@ fn members(world: &World, wanted: fn(Role) -> bool) -> BTreeSet<u64> {
     members.map(|one| one.id().into()).collect()
 }
 
-/// How many of the members should vote.
+/// The number of voters that each journal should have: the configured number or, if too few members
+/// may vote, the largest odd number that they allow.
 pub(crate) fn voter_count(world: &World) -> usize {
     let (may_vote, configured) = (members(world, Role::votes).len(), world.plan.voters as usize);
     if may_vote >= configured { configured } else { may_vote.saturating_sub(1) | 1 }

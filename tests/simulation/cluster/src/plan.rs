@@ -11,8 +11,8 @@ use simulation_core::request::Omission;
 
 use crate::operator::Operation;
 
-/// The built-in fault mixes, by name. Unless `--plan` selects one, consecutive seeds cycle through
-/// them.
+/// The built-in fault mixes (named sets of fault rates). Unless `--plan` selects one, consecutive
+/// seeds cycle through them.
 pub const MIXES: [(&str, &str); 13] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
@@ -29,18 +29,18 @@ pub const MIXES: [(&str, &str); 13] = [
     ("zones", include_str!("../../plans/zones.toml")),
 ];
 
-/// The fault mix for simulations of standby clusters. It is not in [`MIXES`], because those
-/// simulations have their own checks.
+/// The fault mix (a named set of fault rates) for simulations of standby clusters. It is not in
+/// [`MIXES`], because those simulations have their own checks.
 const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
-/// The fault mix in which a leader's disk fills up. It is not in [`MIXES`], because it injects no
-/// other faults.
+/// The fault mix (a named set of fault rates) in which a leader's disk fills up. It is not in
+/// [`MIXES`], because it injects no other faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 
 /// An inclusive range from which the seed draws a value.
 type Range = [u64; 2];
 
-/// The kinds and rates of faults for a simulation, as read from a plan file. A rate is the
-/// probability of the fault per ten milliseconds, in thousandths.
+/// A fault mix: the kinds and rates of faults for a simulation, as read from a plan file. A rate is
+/// the probability of the fault per ten milliseconds, in thousandths.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
@@ -53,8 +53,8 @@ pub struct Mix {
     /// many as the initial nodes allow.
     pub voters: Vec<u32>,
     pub repair_after_ms: u64,
-    /// The operator's actions during the fault phase. With a script, the phase ends as soon as the
-    /// script is complete.
+    /// The operations that the simulated operator performs while faults are injected. If there are
+    /// any, fault injection ends as soon as the last one is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
     /// The step of simulated time during the fault phase: 1, 2, 5 or 10 ms. Longer steps make the
@@ -64,7 +64,7 @@ pub struct Mix {
     pub shards: Range,
     pub clients: Range,
     pub storm_seconds: Range,
-    /// The maximum normal network delay.
+    /// The maximum delay of a network message in the absence of faults.
     pub delay_ms: Range,
     /// How many of every thousand TCP segments are lost.
     pub loss: Range,
@@ -98,9 +98,10 @@ pub struct Mix {
     pub resets: Range,
     pub leader_moves: Range,
     pub clock_steps: Range,
-    /// In how many of every thousand seeds the clocks exceed their error bound.
+    /// The number of seeds per thousand in which the clocks exceed their error bound.
     pub clocks_beyond: u64,
-    /// Each node is a cluster of its own, and all but the first are standbys.
+    /// Whether to simulate standby clusters: each node is then a cluster of its own, and all but
+    /// the first are standbys.
     pub standbys: bool,
 }
 
@@ -148,27 +149,29 @@ impl Default for Mix {
 /// A deliberate bug, which the checkers must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// The adjudicator skips one of its protocol rules.
+    /// Deliberate bug: the adjudicator skips one of its protocol rules.
     Adjudicator(Mutation),
-    /// A transaction uses the local watermark as its snapshot.
+    /// Deliberate bug: a transaction uses its node's watermark as its snapshot, so it can miss
+    /// commits that other nodes have acknowledged.
     LocalSnapshot,
-    /// A restarted replica loses an entry during replay.
+    /// Deliberate bug: a restarted replica skips a journal entry during replay.
     SkipAfterRestart,
-    /// An fsync succeeds without persisting the data.
+    /// Deliberate bug: an fsync succeeds without persisting the data.
     DiskLies,
-    /// Each commit request omits the given part.
+    /// Deliberate bug: each commit request omits the given part.
     Request(Omission),
-    /// The crossbar does not wait for the last journal's closed timestamp.
+    /// Deliberate bug: the crossbar advances the watermark without waiting for the last journal's
+    /// closed timestamp.
     IgnoreOneJournal,
-    /// The crossbar waits for no journal, so entries are merged in arrival order.
+    /// Deliberate bug: the crossbar waits for no journal, so entries are merged in arrival order.
     MergeByArrival,
-    /// Garbage collection removes a version that reads still need.
+    /// Deliberate bug: garbage collection removes a row version that reads still need.
     CollectTooMuch,
-    /// A commit whose outcome is unknown is sent again as a new transaction.
+    /// Deliberate bug: a commit whose outcome is unknown is sent again as a new transaction.
     RetryUnknown,
-    /// A scan loses a row where a page ends.
+    /// Deliberate bug: a scan loses the last row of each page of results.
     SkipAtPage,
-    /// A restarted node applies deltas twice.
+    /// Deliberate bug: a restarted node applies deltas twice.
     ApplyAgain,
     Replication(replication::simulated::Mutation),
     Membership(membership::hooks::Mutation),
@@ -176,10 +179,10 @@ pub enum Mutant {
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// Three mutants are left to the core simulator and the model checker. This simulator does not
-/// detect two of them within a few hundred seeds: a lost commit decision that counts as an abort,
-/// and a read that returns before its snapshot is in the past. The third is an append by a deposed
-/// leader, which openraft prevents.
+/// Three mutants are tested only by the core simulator and the model checker. Two of them are not
+/// detected here within a few hundred seeds: treating a lost commit decision as an abort, and
+/// returning a read before its snapshot is in the past. The third lets a deposed leader append,
+/// which openraft prevents.
 pub const MUTANTS: [(&str, Mutant); 25] = [
     (
         "commit acknowledged before it is durable",
@@ -247,7 +250,7 @@ pub struct Plan {
     pub seed: u64,
     pub mix: String,
     pub mutant: Option<Mutant>,
-    /// All machines, including those that join later.
+    /// The number of machines, including those that join the cluster later.
     pub node_count: u64,
     pub initial_nodes: u64,
     pub roles: Vec<(Role, StorageShard)>,
@@ -260,7 +263,7 @@ pub struct Plan {
     pub longest_fault_ms: u64,
     pub shards: u32,
     pub clients: usize,
-    /// The duration of the fault phase.
+    /// How long faults are injected.
     pub storm: u64,
     pub delay: u64,
     pub loss: u64,
@@ -285,9 +288,9 @@ fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
 }
 
 impl Plan {
-    /// Chooses a simulation's parameters from `seed`, within the ranges of a fault mix. `mix` is
-    /// the name of a built-in mix or the path of a file. Without it, the seed selects a built-in
-    /// mix.
+    /// Chooses a simulation's parameters from `seed`, within the ranges that a fault mix (a named
+    /// set of fault rates) allows. `mix` is the name of a built-in mix or the path of a file. If it
+    /// is `None`, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(matches!(mutant, Some(Mutant::Replication(_))).then_some(STANDBYS.0));
         let (name, text) = match mix {
@@ -403,7 +406,7 @@ impl Plan {
         })
     }
 
-    /// The part that the plan's deliberate bug leaves out of commit requests, if any.
+    /// The part that this simulation's deliberate bug leaves out of commit requests, if any.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),

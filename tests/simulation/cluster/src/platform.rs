@@ -82,7 +82,8 @@ impl Platform for Setup {
         Ok(())
     }
 
-    /// Always reports free space, so that it is the WAL's own write that hits a full disk.
+    /// Always reports free space, so that a full disk is first noticed when a write to the WAL
+    /// fails.
     fn has_space(&self, _bytes: u64, _now_ms: u64) -> bool {
         true
     }

@@ -1,8 +1,9 @@
 //! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
-//! This module follows the query processor's rules. A transaction begins once local storage has
-//! reached the clock's upper bound and the snapshot's last commit is certainly in the past. A
-//! commit is acknowledged once it is visible locally.
+//! This module follows the query processor's rules. A transaction begins once two conditions hold:
+//! the local watermark has reached the upper bound of the current time, and the timestamp of the
+//! snapshot's last commit is in the past on every clock. A commit is acknowledged once it is
+//! visible locally.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::world::INITIAL_COMMIT;
 
 /// The time limit for a snapshot to become readable. The real query processor uses the same value.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The rows fetched from storage at once.
+/// The number of rows that a scan fetches from storage in one request.
 const PAGE_ROWS: usize = 8;
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 
@@ -35,7 +36,7 @@ const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 pub enum Request {
     /// Begins a transaction whose snapshot is `ago` nanoseconds old.
     Begin { ago: u64 },
-    /// All rows between two keys, both included, as of the snapshot.
+    /// Reads all rows from `first` up to and including `last`, at the transaction's snapshot.
     Scan { first: Bytes, last: Bytes },
     /// Commits. The session's snapshot replaces the request's `tau_start`.
     Commit(CommitRequest),
@@ -117,8 +118,9 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> R
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Response, String> {
     let storage = node.member.storage();
     node.member.pusher().renew_if_expiring(storage.watermark());
-    // The snapshot must be at least `INITIAL_COMMIT`. The initial rows bypass the adjudicators, so
-    // a clock that exceeds its error bound may be earlier than their timestamp.
+    // The snapshot must not be older than `INITIAL_COMMIT`, the commit timestamp of the initial
+    // rows. No adjudicator chose that timestamp, so a clock that exceeds its error bound may still
+    // be behind it.
     let least = node
         .member
         .clock()

@@ -6,9 +6,9 @@ use crate::operator::statuses;
 use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
-/// How long the leader's disk stays full. This is longer than `STEP_DOWN_LIMIT` plus the delay
-/// after which the cluster moves leaders back to one node, so the test would notice if leadership
-/// returned.
+/// How long the leader's disk stays full. It is longer than `STEP_DOWN_LIMIT` plus the delay after
+/// which the cluster moves leaders back to one node. The test therefore notices if leadership
+/// returns to the node while its disk is still full.
 const SICKNESS: u64 = 9 * SECOND;
 
 /// Makes the disk of the first journal's leader report that it is full. Returns `false` if that

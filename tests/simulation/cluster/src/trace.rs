@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// A handle to the run's shared trace.
+/// A handle to the simulation's shared event log.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<State>>);
 
@@ -50,14 +50,14 @@ impl Trace {
         }
     }
 
-    /// Records that the coverage point `name` was reached. A batch of simulations is expected to
-    /// reach every coverage point.
+    /// Counts one occurrence of the notable event (coverage point) `name`. Each such event must
+    /// occur at least once when many seeds are simulated.
     pub fn mark(&self, name: &'static str) {
         *self.0.lock().marks.entry(name).or_default() += 1;
     }
 
-    /// Counts the coverage point `name` like [`Trace::mark`], but only while faults are being
-    /// injected.
+    /// Counts one occurrence of the notable event `name`, like [`Trace::mark`], but only while
+    /// faults are being injected.
     pub fn mark_under_faults(&self, name: &'static str) {
         if self.is_fault_phase() {
             self.mark(name);

@@ -50,7 +50,7 @@ const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
 /// An idle cluster must trim its logs within this time.
 const TRIM_TIMEOUT: u64 = 10 * SECOND;
-/// The interval at which the leaders are checked.
+/// The interval at which the simulator checks that no journal has two leaders in one term.
 const LEADER_CHECK: u64 = 10 * MILLI;
 /// The cluster must recover within this time after the last fault.
 const RECOVERY: u64 = 60 * SECOND;
@@ -136,7 +136,7 @@ pub struct World {
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
     endpoints: Arc<Mutex<Vec<u64>>>,
-    /// Pins the snapshot at which the replicas are finally compared.
+    /// Protects the snapshot at which the replicas are compared at the end from garbage collection.
     pins: Vec<SnapshotPin>,
     panics: Arc<Mutex<Vec<String>>>,
 }
@@ -163,8 +163,8 @@ impl Running {
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// Advances the process's clock to `now`, skipping the time during which the process was
-    /// paused.
+    /// Advances the process's clock to `now` in one jump, so that the process does not run during
+    /// the time for which it was paused.
     fn jump_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async {
@@ -174,7 +174,7 @@ impl Running {
     }
 }
 
-/// The initial rows.
+/// The rows that exist when a simulation starts, as a delivery for storage.
 fn initial_rows() -> Delivery {
     let rows = work::opening_rows().into_iter();
     let writes = rows
@@ -275,8 +275,8 @@ impl World {
         }
     }
 
-    /// Forms the cluster, runs the clients and the script under faults, and then requires
-    /// everything to recover.
+    /// Forms the cluster, and runs the clients and the operator's script while faults are injected.
+    /// Then stops the faults, and checks that the cluster recovers.
     pub fn run(&mut self) {
         let plan = self.plan.clone();
         self.complete(Operator::forming(&plan));
@@ -350,10 +350,11 @@ impl World {
         }
     }
 
-    /// Requires every node to trim its log up to `committed` and to catch up with the others.
+    /// Checks that every node trims its logs up to the positions `committed`, and catches up with
+    /// the other nodes.
     fn check_replicas(&mut self, committed: &Positions) {
-        // Catching up counts as a read on every node, so each node keeps receiving closed
-        // timestamps while the simulation advances below.
+        // The request to catch up counts as a read on every node. Each node therefore keeps
+        // receiving closed timestamps during the simulated time that passes below.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
@@ -398,8 +399,8 @@ impl World {
             Some((&running.runtime, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
-        // The replica with the highest watermark must keep catching up too, or the other replicas
-        // may move far ahead of it.
+        // Make every replica catch up, including the one with the highest watermark. If that one
+        // stood still, the other replicas could move far ahead of it.
         let now = Timestamp(START + self.now);
         let furthest =
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);
@@ -436,8 +437,8 @@ impl World {
             Provision::InService => self.start(index),
             Provision::Off => {
                 self.lose_power(index);
-                // Reset the clients' connections. Otherwise the clients would wait for their
-                // timeouts, which only makes the run longer.
+                // Reset the clients' connections to this node. Otherwise the clients would wait for
+                // their timeouts, which would only make the simulation longer.
                 for client in 0..self.plan.clients as u64 {
                     self.net.reset(self.machines[index].node, client::CLIENTS + client);
                 }
@@ -528,7 +529,8 @@ impl World {
         self.machines[index].running.is_some()
     }
 
-    /// Starts the machine's process unless it runs.
+    /// Starts the machine's process, unless it is already running or the operator has turned the
+    /// machine off.
     pub(crate) fn start(&mut self, index: usize) {
         if self.is_up(index) || self.machines[index].provision == Provision::Off {
             return;
@@ -581,7 +583,7 @@ impl World {
         self.machines[index].paused = false;
     }
 
-    /// The machine loses power.
+    /// Simulates a power loss on the machine with this index.
     pub(crate) fn lose_power(&mut self, index: usize) {
         let node = self.machines[index].node;
         self.trace.line(format_args!("node {node} loses power"));

@@ -38,8 +38,9 @@ fn mutant(name: &str) -> Option<usize> {
 fn cluster_upholds_properties_under_every_fault_mix() {
     let mut done = assert_passes(&options(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
-    // Try further seeds of the `resync` fault mix until one completes a resync. Only about a third
-    // of them do so before the faults stop.
+    // Try further seeds of the `resync` fault mix until a lagging node has completed a resync (a
+    // new copy of its data). That happens before the faults stop in only about a third of the
+    // seeds.
     for first in 0..16 {
         if !done.marks.contains_key("membership: resynced") {
             let resync = CampaignOptions { first, plan: Some("resync".to_owned()), ..options(1) };
@@ -54,7 +55,7 @@ fn cluster_upholds_properties_under_every_fault_mix() {
 }
 
 #[test]
-fn witness_that_blocks_log_trimming_is_detected() {
+fn simulator_detects_a_witness_node_that_blocks_log_trimming() {
     let correct = CampaignOptions { plan: Some("witness".to_owned()), ..options(2) };
     assert_passes(&correct);
     let broken = CampaignOptions {
@@ -84,7 +85,7 @@ fn leader_with_full_disk_steps_down_and_stays_down() {
 }
 
 #[test]
-fn standby_has_a_prefix_of_history_or_reports_an_error() {
+fn simulated_standby_has_a_prefix_of_the_primarys_commits_or_reports_an_error() {
     let done = assert_passes(&CampaignOptions { plan: Some("standbys".to_owned()), ..options(6) });
     for what in
         ["switchover", "failover", "removed", "rolled back", "wiped", "diverged", "rejoined"]

@@ -11,8 +11,9 @@ use crate::plan::{Mutant, Plan};
 use crate::verdict::{Outcome, run};
 use crate::world::Marks;
 
-/// The coverage points (notable events) that a batch of simulations must reach. If one is missed,
-/// finding no violation proves little.
+/// The notable events (coverage points) that must each occur at least once when many seeds are
+/// simulated. If one never occurs, the simulations have not tested it, and the absence of
+/// violations proves little.
 pub const EXPECTED_MARKS: [&str; 23] = [
     "append in doubt",
     "append lost with its leader",
@@ -51,14 +52,16 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// The coverage points and injection sites that no run has reached.
+    /// The expected notable events (coverage points) that occurred with no seed, and the fault
+    /// injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let sites = Site::ALL.map(Site::name);
         let all = EXPECTED_MARKS.into_iter().chain(sites);
         all.filter(|mark| !self.marks.contains_key(mark)).collect()
     }
 
-    /// A summary of the coverage points and injection sites reached.
+    /// A line that says how many of the expected notable events occurred, and how many fault
+    /// injection sites fired.
     pub fn coverage(&self) -> String {
         let reached = |names: &[&'static str]| {
             names.iter().filter(|name| self.marks.contains_key(**name)).count()
@@ -87,7 +90,8 @@ impl Campaign {
     }
 }
 
-/// Runs `seeds` seeds from `first` on. Stops early after `enough` failures.
+/// Simulates `seeds` consecutive seeds, starting at `first`. Stops early once `enough` of them have
+/// failed.
 pub fn campaign(
     first: u64,
     seeds: u64,

@@ -46,7 +46,7 @@ pub(crate) enum Stage {
     Done,
 }
 
-/// One transaction.
+/// The state of one simulated transaction.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub client: usize,
@@ -65,8 +65,8 @@ pub(crate) struct Transaction {
     pub status: Status,
     pub invoked: u32,
     pub completed: Option<u32>,
-    /// Whether it is one of the final transactions, which check liveness after the faults have
-    /// stopped.
+    /// Whether this is one of the transactions that run at the end, to check that the cluster works
+    /// again after the faults have stopped.
     pub is_final: bool,
     /// Whether the network has duplicated its request.
     pub duplicated: bool,
@@ -280,8 +280,6 @@ impl World {
         one.coordinator = Some(coordinator);
         self.act(transaction, actions);
     }
-
-    // ----- commit -----
 
     pub(crate) fn coordinate(&mut self, transaction: usize, event: CoordinatorEvent) {
         let node = self.transactions[transaction].node;

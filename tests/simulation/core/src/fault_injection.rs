@@ -1,5 +1,5 @@
-//! Fault injection for rare but legal events. Each injection site is enabled only for some seeds,
-//! and then fires seldom.
+//! Injects rare but legal events into the simulation. Each injection site (a place in the code that
+//! can cause such an event) is enabled only for some seeds, and then fires seldom.
 //!
 //! The rates of ordinary faults are fixed for a whole simulation ([`crate::plan`]). At those rates
 //! it never happens that all nodes crash at once, or that a leader dies just after its entry
@@ -8,7 +8,7 @@
 
 use crate::random::Random;
 
-/// A fault injection site.
+/// A place in the simulator at which a rare event can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Site {
     MessageDelayed,
@@ -49,7 +49,8 @@ impl Site {
         match self {
             Site::MessageDelayed | Site::CrashAfterDurable => 10,
             Site::DiskStalls | Site::FlushLate => 30,
-            // These rates are low, because these sites are reached every five milliseconds.
+            // These sites are reached every five milliseconds, so they get a low probability of
+            // firing.
             Site::AllCrash | Site::AllElect | Site::IsolateNode => 2,
         }
     }

@@ -16,7 +16,7 @@ pub struct Pending {
     pub is_unknown: bool,
 }
 
-/// One journal.
+/// A model of one replicated journal.
 #[derive(Debug)]
 pub struct Journal {
     pub term: u64,
@@ -56,7 +56,7 @@ impl Journal {
         Position(self.log.len() as u64)
     }
 
-    /// The highest `tau_commit`.
+    /// The highest commit timestamp in this journal, and at least the ceiling in its first entry.
     pub fn last_commit(&self) -> Timestamp {
         let last = self.log.iter().rev().find_map(|entry| match entry.as_ref() {
             JournalEntry::Transactions(all) => all.last().map(|one| one.tau_commit),

@@ -39,7 +39,8 @@ pub(crate) enum LockEvent {
 #[derive(Debug)]
 pub(crate) struct Locking {
     accounts: [u64; 2],
-    /// The number of granted lock requests, which is also the sequence number of the next request.
+    /// The number of this transaction's lock requests that have been granted. It also serves as the
+    /// sequence number of the next request.
     granted: u64,
     /// The accounts that were read under their locks.
     reads: Vec<(u64, Option<Bytes>)>,
@@ -64,8 +65,8 @@ fn owner(transaction: usize) -> Owner {
 }
 
 impl World {
-    /// Takes the next step of a transaction whose snapshot has become readable. Returns whether it
-    /// may commit now.
+    /// Advances a transaction in locking mode by one step, once the watermark has reached its
+    /// snapshot. Returns whether it may commit now.
     pub(crate) fn step_locking(&mut self, transaction: usize) -> bool {
         let (node, now) = (self.transactions[transaction].node, self.now);
         let fresh = match self.plan.rule {
@@ -114,7 +115,8 @@ impl World {
         }
     }
 
-    /// The lock request that the transaction is waiting for, if it has this sequence number.
+    /// The lock request for which the transaction is waiting. `None` if it is not waiting, or if
+    /// that request's sequence number is not `sequence`.
     fn open_request(&self, transaction: usize, sequence: u64) -> Option<Acquire> {
         let one = &self.transactions[transaction];
         let Stage::Locking { since } = one.stage else { return None };

@@ -9,9 +9,10 @@ use crate::request::Omission;
 
 /// All mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// `Mutation::AbortWithoutAuthority` is not listed. Exposing it takes a lost decision, a leader
-/// change, a late duplicate and an older conflicting transaction within the lifetime of one vote,
-/// which 20,000 seeds do not produce. The model checker detects it.
+/// `Mutation::AbortWithoutAuthority` is not listed, because 20,000 seeds do not expose it. That
+/// would take four events while one shard's vote is pending: a lost decision, a leader change, a
+/// late duplicate request, and an older conflicting transaction. The model checker detects this
+/// mutant.
 pub const ALL: [(&str, Mutant); 26] = [
     ("append acknowledged before it is durable", Mutant::AcknowledgeBeforeQuorum),
     (
@@ -47,15 +48,16 @@ pub const ALL: [(&str, Mutant); 26] = [
     ("locked rows are not validated", Mutant::TrustLocks),
 ];
 
-/// The results for one mutant.
+/// The results of the simulations with one deliberate bug (mutant).
 #[derive(Clone, Debug)]
 pub struct Line {
     pub what: &'static str,
-    /// How many seeds were run until a checker first detected the mutant. `None` if none did.
+    /// How many seeds were simulated until a checker first detected the deliberate bug. `None` if
+    /// no checker did.
     pub first: Option<u64>,
     pub runs: u64,
     pub failed: usize,
-    /// The checkers with their numbers of detections, highest first.
+    /// Each checker that detected the deliberate bug, with its number of detections, highest first.
     pub checkers: Vec<(String, u64)>,
 }
 

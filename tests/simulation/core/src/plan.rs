@@ -25,32 +25,34 @@ pub enum Rule {
 /// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A rule of the adjudicator is disabled.
+    /// Deliberate bug: one rule of the adjudicator is disabled.
     Adjudicator(Mutation),
-    /// An append is reported as durable before it is.
+    /// Deliberate bug: an append is reported as durable before a quorum has it.
     AcknowledgeBeforeQuorum,
-    /// A replica advances its watermark without waiting for the last journal.
+    /// Deliberate bug: a replica advances its watermark without waiting for the last journal.
     IgnoreOneJournal,
-    /// Each commit request omits the given part.
+    /// Deliberate bug: each commit request omits the given part.
     Request(Omission),
-    /// The journal accepts appends from a deposed leader.
+    /// Deliberate bug: the journal accepts appends from a deposed leader.
     FencedLeaderAppends,
-    /// A commit whose outcome is unknown is sent again as a new transaction.
+    /// Deliberate bug: a commit whose outcome is unknown is sent again as a new transaction.
     RetryUnknown,
-    /// A replica skips an entry after a restart.
+    /// Deliberate bug: a replica skips a journal entry after a restart.
     SkipAfterRestart,
-    /// Read-only transactions use an old `tau_start`.
+    /// Deliberate bug: read-only transactions use an old `tau_start`.
     CachedSnapshot,
-    /// Transactions are applied in arrival order instead of timestamp order.
+    /// Deliberate bug: transactions are applied in arrival order instead of timestamp order.
     MergeByArrival,
-    /// Applied rows survive a crash but the watermark does not, so deltas are applied twice.
+    /// Deliberate bug: applied rows survive a crash but the watermark does not, so deltas are
+    /// applied twice.
     ApplyAgain,
-    /// A commit is acknowledged without the commit wait.
+    /// Deliberate bug: a commit is acknowledged without the commit wait.
     SkipCommitWait,
-    /// A read-only transaction is acknowledged without waiting until the last commit in its
-    /// snapshot is in the past.
+    /// Deliberate bug: a read-only transaction is acknowledged without waiting until the timestamp
+    /// of the last commit in its snapshot is in the past.
     SkipSnapshotWait,
-    /// A READ COMMITTED transaction is validated from its latest snapshot only.
+    /// Deliberate bug: a READ COMMITTED transaction checks its locked rows for changes only since
+    /// its latest snapshot, not since it read them.
     TrustLocks,
 }
 
@@ -77,10 +79,10 @@ pub struct Plan {
     pub cuts: u64,
     pub clock_steps: u64,
     pub clock_bound: u64,
-    /// How far commit timestamps may run ahead of the clock. If it is zero, leaders also send
-    /// closed timestamps only on request.
+    /// How far commit timestamps may run ahead of the clock, in nanoseconds. Zero also means that
+    /// leaders send closed timestamps only on request.
     pub lead: u64,
-    /// Whether clocks exceed their error bound.
+    /// Whether the simulated clocks may be off by more than their declared error bound.
     pub clocks_beyond: bool,
     /// Whether all faults except clock offset and drift are disabled.
     pub calm: bool,
@@ -146,7 +148,7 @@ impl Plan {
         self.mutant == Some(mutant)
     }
 
-    /// The part that the plan's deliberate bug leaves out of commit requests, if any.
+    /// The part that this simulation's deliberate bug leaves out of commit requests, if any.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),

@@ -27,7 +27,7 @@ impl Random {
         self.below(length as u64) as usize
     }
 
-    /// From `first` up to and including `last`.
+    /// A random number from `first` up to and including `last`.
     pub fn between(&mut self, first: u64, last: u64) -> u64 {
         first + self.below(last - first + 1)
     }

@@ -11,7 +11,7 @@ use protocol::delivery::Delivery;
 use protocol::journal::Position;
 use protocol::transaction::DecidedTransaction;
 
-/// A replica of all rows.
+/// A model of one node's storage, which holds a replica of all rows.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     versions: BTreeMap<Bytes, Vec<(Timestamp, Option<Bytes>)>>,
@@ -57,8 +57,8 @@ impl Replica {
             let versions = self.versions.entry(row_delta.key.clone()).or_default();
             let newest = versions.last().and_then(|(_, value)| value.clone());
             let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
-            // As in real storage, a delta must never be applied to a missing row. If one is, the
-            // row stays missing, and the checkers notice that in later reads.
+            // As in real storage, a delta must never be applied to a missing row. If that happens
+            // here, the row stays missing, and the checkers notice it in later reads.
             let sum = newest.and_then(|row| add_to_columns(&row, deltas).ok()).map(Bytes::from);
             versions.push((one.tau_commit, sum));
         }

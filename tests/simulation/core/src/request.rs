@@ -1,5 +1,5 @@
-//! Builds a transaction's commit request. As a deliberate bug, a part of the request can be left
-//! out.
+//! Builds a transaction's commit request. To inject a deliberate bug, a part of the request can be
+//! left out.
 
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Delta, RowDelta, Write};
 use protocol::{Timestamp, TransactionId};
@@ -11,13 +11,15 @@ use crate::work::{COUNTERS, Intents, NAMES, encode_key};
 /// notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
-    /// Keys that are checked for conflicts but not written are left out.
+    /// The request omits the keys that must be checked for conflicts although the transaction does
+    /// not write them.
     Checks,
     /// Unique keys are written without a conflict check.
     UniqueKeys,
-    /// Schema dependencies are left out.
+    /// The request omits the table definitions that the transaction depends on.
     Definitions,
-    /// A plain write of a counter is sent with the delta conflict class.
+    /// A write that sets a counter's value is sent with the conflict class of a delta, so it does
+    /// not conflict with concurrent increments.
     Sets,
 }
 

@@ -21,8 +21,9 @@ impl World {
         }
         if self.injects_faults && self.random.per_mille(self.plan.duplication) {
             self.mark("message duplicated");
-            // The duplicate goes to the current leader. Mark the transaction as duplicated, because
-            // one copy of its request may then be refused although the other commits.
+            // The network delivers a duplicate of this message to the current leader. Record that
+            // for the transaction, because one copy of its request may now be refused although the
+            // other commits.
             match message.as_ref() {
                 ShardMessage::Commit(request) => self.duplicated(request.id),
                 ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => {
@@ -138,8 +139,6 @@ impl World {
         }
         self.send(from, node, Event::Message { node, shard, message });
     }
-
-    // ----- journals -----
 
     fn append(&mut self, node: usize, shard: usize, number: u64, entry: Arc<JournalEntry>) {
         let term = self.nodes[node].hosts[shard].as_ref().map_or(0, |host| host.term);
@@ -289,8 +288,6 @@ impl World {
         self.step(node, shard, Input::LeadershipGained(leadership));
     }
 
-    // ----- from journals to replicas -----
-
     pub(crate) fn announce_all(&mut self, shard: usize) {
         for node in 0..self.nodes.len() {
             self.announce(shard, node);
@@ -380,8 +377,6 @@ impl World {
         }
         self.progress(node);
     }
-
-    // ----- closed timestamps -----
 
     pub(crate) fn close_timestamp(
         &mut self,

@@ -1,4 +1,4 @@
-//! Passes the record of a finished run to the checkers.
+//! Passes what was recorded during a finished simulation to the checkers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,9 +19,9 @@ use crate::world::{Marks, World};
 /// The checker that found a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Checker {
-    /// Isolation of the list-append transactions.
+    /// Checks the isolation of the transactions that read lists and append to them.
     Lists,
-    /// Isolation of the register transactions.
+    /// Checks the isolation of the transactions that read and overwrite single values (registers).
     Registers,
     /// Checks that no two conflicting transactions both committed.
     Commits,
@@ -40,7 +40,7 @@ pub enum Checker {
     Liveness,
 }
 
-/// A violation.
+/// A violation that a checker has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub checker: Checker,
@@ -53,7 +53,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The observations recorded during a run.
+/// What is recorded during one simulation for the checkers.
 #[derive(Debug)]
 pub(crate) struct Record {
     start: Timestamp,
@@ -96,11 +96,11 @@ pub struct Outcome {
     pub digest: u64,
     pub faults: Vec<Fault>,
     pub marks: Marks,
-    /// How much the list and register histories exercised the isolation checker.
+    /// Statistics on how much the simulated transactions exercised the isolation checker.
     pub counters: Counters,
 }
 
-/// Runs a plan to its end and checks the result.
+/// Runs one simulation with the parameters `plan` to its end, and checks the result.
 pub fn run(plan: Plan, trace: bool) -> Outcome {
     let seed = plan.seed;
     let mut world = World::new(plan, trace);
@@ -130,7 +130,7 @@ pub struct TransactionRecord<'a> {
     pub completed: Option<u32>,
 }
 
-/// The checkers' input from one run.
+/// Everything that the checkers need from one simulation.
 pub struct Evidence<'a> {
     /// The timestamp of the initial rows.
     pub start: Timestamp,
@@ -140,7 +140,8 @@ pub struct Evidence<'a> {
     pub entries: Vec<&'a JournalEntry>,
     pub observations: &'a [Observation],
     pub client_events: &'a [ClientEvent],
-    /// The number of invocation and completion events.
+    /// The number of events in the history. Each start and each completion of a transaction is one
+    /// event.
     pub events: u32,
     /// Whether each transaction must see all commits acknowledged before it began.
     pub strong: bool,
@@ -189,9 +190,10 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // Ignore findings that a register read returned a value that no client wrote. A
-                // value that was written with an unknown outcome may be missing from the client
-                // histories, and the `oracle` checker covers such reads.
+                // Ignore the finding that a register read returned a value that no client wrote.
+                // The history leaves out some writes whose outcome was unknown, so the finding may
+                // be false. The `oracle` checker covers these reads, by comparing them with the
+                // journals.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }
@@ -369,7 +371,8 @@ impl World {
     }
 }
 
-/// Checks the bank and on-duty invariants in one read.
+/// Checks the workloads' invariants on the rows of one read: the account balances add up to the
+/// initial total, and at least one person of each pair is on duty.
 pub fn check_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
     let part = |(first, last): (u64, u64)| {
         let rows = observation.rows.iter().filter(move |(key, _)| (first..=last).contains(key));
@@ -392,7 +395,7 @@ pub fn check_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
     }
 }
 
-/// The pseudo transaction that wrote the initial rows.
+/// The id of the imaginary transaction that wrote the initial rows.
 const OPENING: u64 = u64::MAX;
 
 fn add_counters(sum: &mut Counters, one: &Counters) {

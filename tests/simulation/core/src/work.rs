@@ -11,8 +11,8 @@ use types::{Datum, oid};
 
 use crate::random::Random;
 
-/// The inclusive key ranges of lists, registers, accounts, people on duty, unique names and
-/// counters.
+/// The inclusive key range of each workload's rows: lists, registers (single values), bank
+/// accounts, people on duty (for write skew), unique names and counters.
 pub const LISTS: (u64, u64) = (0, 4);
 pub const REGISTERS: (u64, u64) = (100, 103);
 pub const ACCOUNTS: (u64, u64) = (200, 203);
@@ -50,12 +50,13 @@ pub enum Kind {
     Duty {
         person: u64,
     },
-    /// Inserts a unique name if it is absent, and deletes it otherwise.
+    /// Inserts the row of a unique name if it does not exist, and deletes the row otherwise.
     Name {
         key: u64,
         owner: u64,
     },
-    /// Adds deltas to counters. With `reads_first`, it also reads them beforehand.
+    /// Adds a delta to each counter in `amounts`. With `reads_first`, the transaction first reads
+    /// those counters.
     Add {
         amounts: Vec<(u64, i64)>,
         reads_first: bool,
@@ -134,7 +135,8 @@ impl Kind {
         }
     }
 
-    /// The transaction's writes and checks, given the rows that it has read.
+    /// Decides the transaction's writes and conflict checks from the rows that it has read
+    /// (`seen`).
     pub fn intents(&self, seen: &BTreeMap<u64, Bytes>, random: &mut Random) -> Intents {
         let mut intents = Intents::default();
         let update = random.pick(&[ConflictClass::Exclusive, ConflictClass::NonKeyUpdate]);
@@ -248,7 +250,8 @@ impl Intents {
         self.writes.is_empty() && self.row_deltas.is_empty()
     }
 
-    /// The keys that must not change between the snapshot and the commit.
+    /// The keys that the transaction depends on. No other transaction may change them between its
+    /// snapshot and its commit.
     pub fn dependencies(&self) -> Vec<u64> {
         let reads = self.checks.iter().filter(|(_, class)| *class == ConflictClass::Read);
         let mut keys: Vec<u64> = reads.map(|(key, _)| *key).collect();
@@ -263,7 +266,7 @@ impl Intents {
     }
 }
 
-/// The initial rows.
+/// The rows that exist when a simulation starts.
 pub fn opening_rows() -> Vec<(u64, Bytes)> {
     let accounts = (ACCOUNTS.0..=ACCOUNTS.1).map(|key| (key, number(OPENING_BALANCE)));
     let duties = (DUTIES.0..=DUTIES.1).map(|key| (key, number(1)));
@@ -289,13 +292,15 @@ pub fn number(value: u64) -> Bytes {
     value.to_be_bytes().to_vec().into()
 }
 
-/// The elements of a list. A plain number is a list of one.
+/// Decodes a stored value as a list of numbers. A value that is a single number gives a list with
+/// one element.
 pub fn elements(value: &[u8]) -> Vec<u64> {
     let numbers = value.chunks_exact(8).map(|chunk| chunk.try_into().expect("eight bytes"));
     numbers.map(u64::from_be_bytes).collect()
 }
 
-/// A counter's row in the production row format, which deltas are applied to.
+/// Encodes a counter with `value` as a row in the production row format, so that the production
+/// code can apply deltas to it.
 pub fn count(value: i64) -> Bytes {
     let mut row = Vec::new();
     let (values, types) = ([Datum::Int8(value), Datum::text("counter")], [oid::INT8, oid::TEXT]);

@@ -111,7 +111,7 @@ pub(crate) enum Event {
         from: usize,
         to: usize,
     },
-    /// Fault injection ends.
+    /// Ends the injection of faults.
     StopFaults,
     FinalReads,
     RetryFinal {
@@ -147,7 +147,7 @@ impl Ord for Scheduled {
     }
 }
 
-/// One adjudicator on a node.
+/// One adjudicator that runs on a simulated node.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub machine: Adjudicator,
@@ -165,7 +165,8 @@ pub(crate) struct Node {
     pub clock_drift_ppm: i64,
     pub merge: Merge,
     pub replica: Replica,
-    /// For each journal, the number of entries passed to the merge.
+    /// For each journal, the number of its entries that this node has passed to its crossbar's
+    /// merge.
     pub pulled: Vec<usize>,
     pub hosts: Vec<Option<Host>>,
     pub locks: locks::LockTable,
@@ -178,7 +179,7 @@ pub(crate) struct Node {
     pub serve_from: Timestamp,
 }
 
-/// How often each coverage point was reached.
+/// How often each notable event (coverage point) occurred, by name.
 pub type Marks = BTreeMap<&'static str, u64>;
 
 /// The state of one simulation.
@@ -422,8 +423,6 @@ impl World {
             Event::RetryFinal { client, kind } => self.retry_final(client, kind),
         }
     }
-
-    // ----- faults -----
 
     /// Injects random faults. Runs every five milliseconds of the fault phase.
     fn inject_faults(&mut self) {

@@ -16,8 +16,8 @@ const STEPS: u8 = 2;
 /// Logical time: the number of commits so far.
 type Time = usize;
 type Step = u8;
-/// The model's table. A row's value is the number of the statement that wrote it, or the number of
-/// an earlier statement if an update left the value unchanged.
+/// The rows of the model's only table, one per key. A row's value is the number of the statement
+/// that last changed it. An update that keeps the value leaves the earlier number.
 type Rows = [Option<Step>; KEYS];
 
 /// A deliberate bug: one rule of the protocol that the model leaves out.
@@ -38,7 +38,8 @@ pub enum Violation {
     /// A statement or a cursor sees something other than exactly the rows that earlier statements
     /// wrote.
     WrongRead,
-    /// A statement misjudges whether it has itself written a row.
+    /// A statement gets a wrong answer when it asks whether a row was written by that same
+    /// statement.
     WrongWriter,
     /// The committed table differs from the transaction's writes.
     WrongTable,
@@ -76,7 +77,8 @@ enum Phase {
 enum Collector {
     #[default]
     Idle,
-    /// At this time, the garbage collector saw that the catalog has no descriptor for the table.
+    /// The garbage collector has found that the table is not in the catalog, so its rows look like
+    /// garbage. The value is the time at which it looked.
     Found(Time),
     Reclaimed(Time),
 }
@@ -98,7 +100,7 @@ impl Writes {
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct World {
-    /// The table after each commit.
+    /// The contents of the table after each commit.
     history: Vec<Rows>,
     collector: Collector,
     phase: Phase,

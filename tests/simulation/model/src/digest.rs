@@ -2,8 +2,8 @@
 
 use std::hash::Hasher;
 
-/// A hasher with two 64-bit states. Each mixes in the input by multiplying and folding, with its
-/// own multiplier.
+/// A hasher whose state is two 64-bit words. Each word mixes in the input by a multiplication with
+/// its own constant, and folds the product back to 64 bits.
 #[derive(Clone, Debug)]
 pub struct Digest {
     lanes: [u64; 2],

@@ -22,10 +22,11 @@ pub enum Plan {
 /// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Keys are validated only from the transaction's latest snapshot, not from the time at which
-    /// they were read.
+    /// A locked key is checked for changes only since the transaction's latest snapshot, not since
+    /// the key was read.
     TrustLocks,
-    /// A row is read at the statement's snapshot, although its lock was granted later.
+    /// After locking a row, the transaction reads it at the statement's older snapshot, and so can
+    /// miss the commit of the lock's previous holder.
     IgnoreHorizon,
 }
 

@@ -15,10 +15,10 @@ pub enum Property {
     D1,
     /// A transaction is either stored completely in one entry of one journal, or not stored at all.
     D2,
-    /// Conflicting transactions do not overlap.
+    /// Two transactions that conflict never both commit if they ran concurrently.
     I1,
-    /// No journal commits a transaction at or below a timestamp that it had already reported as
-    /// complete.
+    /// Once a journal's adjudicator has closed a timestamp, no new transaction commits in that
+    /// journal at or below it.
     I2,
     /// Only one adjudicator at a time appends to a journal.
     F1,
@@ -153,8 +153,8 @@ fn classes(request: &CommitRequest) -> impl Iterator<Item = (&bytes::Bytes, Conf
     written.chain(request.checks.iter().map(|check| (&check.key, check.class)))
 }
 
-/// Checks that no conflicting use of a key was committed between a transaction's snapshot and its
-/// commit.
+/// Checks that no transaction committed between another one's snapshot and commit while using one
+/// of its keys in a conflicting way.
 fn check_conflicts(world: &World) -> Result<(), Violation> {
     let request = |id| world.transactions.iter().find(|one| one.request.id == id);
     for (_, mine) in world.committed() {

@@ -1,5 +1,5 @@
-//! The validation of READ COMMITTED transactions in storage, checked against every history of a few
-//! optimistic commits.
+//! Checks the rules by which storage validates a READ COMMITTED transaction, by trying every
+//! history of a few concurrent optimistic commits.
 //!
 //! Locks are ignored here. [`super::locks`] covers them.
 
@@ -7,7 +7,8 @@
 /// open.
 const COMMITS: u32 = 5;
 
-/// How a key is validated from the time of its lock to the transaction's last snapshot.
+/// How a READ COMMITTED transaction checks at commit that no other transaction changed a key after
+/// this transaction locked it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
@@ -27,9 +28,9 @@ pub struct LostUpdate {
     pub written: usize,
 }
 
-/// Checks the validation `rule` against every history of a counter, in which each optimistic commit
-/// adds -1, 0 or 1. Returns the number of cases in which the locking transaction commits, or a lost
-/// update.
+/// Checks the validation `rule` for a locking transaction that writes a counter. It tries every
+/// history in which each concurrent optimistic commit adds -1, 0 or 1 to the counter. Returns the
+/// number of cases in which the locking transaction commits, or a case that loses an update.
 pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     let mut commits = 0;
     for history in 0..3_i32.pow(COMMITS) {
@@ -58,10 +59,12 @@ pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
 /// A half-open range of slots. An exclusion constraint forbids two bookings to overlap.
 type Booking = (u8, u8);
 
-/// Bookings lie within `0..=SLOTS`.
+/// The number of slots that can be booked. A booking is a range of slots, whose bounds lie within
+/// `0..=SLOTS`.
 const SLOTS: u8 = 5;
 
-/// Two overlapping bookings that both committed.
+/// A counterexample: two bookings (ranges under an exclusion constraint) that overlap and both
+/// committed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Overlap(pub Booking, pub Booking);
 
@@ -69,8 +72,8 @@ fn overlaps(one: Booking, other: Booking) -> bool {
     one.0 < other.1 && other.0 < one.1
 }
 
-/// All tables that satisfy the exclusion constraint and use only slots from `first` on. Each table
-/// is an ascending list of bookings.
+/// Every possible content of the bookings table that has no overlapping bookings and uses only the
+/// slots from `first` on. Each content is an ascending list of bookings.
 fn tables(first: u8) -> Vec<Vec<Booking>> {
     let mut all = vec![Vec::new()];
     for start in first..SLOTS {
@@ -81,8 +84,9 @@ fn tables(first: u8) -> Vec<Vec<Booking>> {
     all
 }
 
-/// Checks that no booking was added between `start` and the end of `new` while the table changed
-/// from `before` to `after`. A `start` of `None` means that the range has no lower bound.
+/// Checks that no other transaction added a booking in the range from the booking `start` to the
+/// end of the booking `new`, while the table changed from `before` to `after`. A `start` of `None`
+/// means that the range has no lower bound.
 ///
 /// Returns `None` if a booking was added. Otherwise returns the `start` to use in the next
 /// validation.
@@ -101,10 +105,11 @@ fn validate_gap(
     inside.all(|other| before.contains(other)).then_some(start)
 }
 
-/// Checks a transaction that adds a booking (a range under an exclusion constraint). The gap
-/// between the new booking and the next lower one is validated twice, while other transactions
-/// change the table arbitrarily. If that lower booking is deleted, the gap must extend to the one
-/// below it; `grows: false` disables this rule.
+/// Checks a transaction that adds a booking (a range under an exclusion constraint). The
+/// transaction must validate that no booking was added in the gap between its own and the next
+/// lower one. It does so twice, while other transactions change the table arbitrarily. If that
+/// lower booking is deleted, the gap must extend to the booking below it; `grows: false` disables
+/// this rule.
 ///
 /// Returns the number of cases in which the transaction commits, or two bookings that overlap.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {

@@ -11,7 +11,8 @@ use crate::world::{Budget, START, World, config};
 
 pub const SHARDS: u32 = 3;
 
-/// A set of transactions with a budget of faults.
+/// One case for the model checker to explore: a set of transactions, and limits on how often each
+/// fault may occur.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     pub name: &'static str,
@@ -21,7 +22,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// The initial state.
+    /// Builds the model's initial state for this scenario.
     pub fn world(&self, mutation: Option<Mutation>) -> World {
         let map = ShardMap::new(SHARDS);
         World::new(&self.requests, &map, self.budget, self.clock_error, config(mutation))
@@ -42,8 +43,8 @@ fn key(shard: u32) -> Bytes {
     unreachable!("every shard owns one of a thousand stripes")
 }
 
-/// Transaction `number`, with a snapshot `offset` after [`START`], which writes one key on each of
-/// `shards`.
+/// Builds the commit request of transaction `number`, which writes one key on each of `shards`. Its
+/// snapshot timestamp is [`START`] plus `offset`.
 fn writes(number: u128, offset: i64, shards: &[u32], class: ConflictClass) -> CommitRequest {
     let write = |shard: &u32| Write { key: key(*shard), value: None, class: Some(class) };
     CommitRequest {
@@ -107,13 +108,14 @@ fn late() -> Vec<CommitRequest> {
     ]
 }
 
-/// Transactions that use the same key with the key-share conflict class. They do not conflict, so
-/// several of them commit in one journal.
+/// Three transactions that use the same key, each with the conflict class that corresponds to `FOR
+/// KEY SHARE`. They do not conflict, so several of them can commit in one journal.
 fn shares() -> Vec<CommitRequest> {
     vec![writes(1, -1, &[1], SHARE), writes(2, -1, &[1], SHARE), writes(3, 5, &[0, 1], SHARE)]
 }
 
-/// Write skew over two shards: each reads what the other writes.
+/// Write skew over two shards: each of the first two transactions reads the key that the other
+/// writes.
 fn skew() -> Vec<CommitRequest> {
     vec![
         reads(writes(1, -1, &[0], EXCLUSIVE), &[1]),

@@ -8,9 +8,9 @@ use crate::world::{Action, World};
 /// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Distinct states.
+    /// The number of distinct states that the search reached.
     pub states: usize,
-    /// Transitions, including those to known states.
+    /// The number of state transitions explored, including those that led to a state seen before.
     pub steps: usize,
     /// Whether every reachable state was explored.
     pub exhausted: bool,

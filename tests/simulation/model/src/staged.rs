@@ -100,7 +100,8 @@ enum Next {
 struct Transaction {
     next: Next,
     snapshot: Database,
-    /// The transactions that have committed since the snapshot. Revalidation advances the snapshot.
+    /// The transactions that have committed since this transaction's current snapshot. The snapshot
+    /// moves forward each time the transaction has checked in storage that it has no conflict.
     since_snapshot: Set,
     /// The transactions that have committed since this one began.
     concurrent: Set,
@@ -166,9 +167,9 @@ impl Model {
         self.in_phase(database, Phase::Prepared, conflicts) != 0
     }
 
-    /// Whether transaction `own` must wait for staged writes to be moved into the table: its
-    /// snapshot includes a published large transaction that still has a staged block for one of
-    /// `keys`.
+    /// Whether transaction `own` must wait for staged writes to be moved into the table. It must if
+    /// its snapshot includes a committed large transaction whose writes to one of `keys` are still
+    /// staged.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
@@ -208,7 +209,8 @@ impl Model {
         }
     }
 
-    /// Runs the transaction's next step and returns the following one; `None` while it waits.
+    /// Runs the next step of transaction `own`. Returns the step after that, or `None` if the
+    /// transaction has to wait.
     fn step(&self, world: &mut World, own: usize) -> Option<Next> {
         let (plan, transaction) = (self.plans[own], world.transactions[own]);
         let phase = world.database.phases[own];
@@ -302,8 +304,8 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // If this commit removed the staged block, keep the commit in flight, to model a
-                // duplicate of it that arrives later.
+                // This commit moves a staged block into the table. If the block still existed,
+                // leave the commit in flight, to model a duplicate of it that arrives later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)
@@ -342,7 +344,8 @@ impl Model {
         }
     }
 
-    /// The number of reachable states, or a shortest path to a violation.
+    /// Explores every reachable state. Returns the number of states, or a violation and the
+    /// shortest sequence of actions that leads to it.
     pub fn explore(&self) -> Result<usize, (Violation, Vec<Action>)> {
         let of_one = |one| {
             let blocks = (0..KEYS)

@@ -29,7 +29,7 @@ pub struct Budget {
     /// How many more appends may end with an unknown result.
     pub unknown_results: u8,
     pub timeouts: u8,
-    /// How many more deliveries the crossbar may report.
+    /// How many more times the crossbar may report an advance of its watermark.
     pub deliveries: u8,
     /// How many more times a leader may announce a closed timestamp without being asked.
     pub pushes: u8,
@@ -89,8 +89,9 @@ pub enum Action {
     TransferFails {
         shard: usize,
     },
-    /// Elects the node that received the old leader's conflict history in a planned transfer, even
-    /// if other events have happened since it received that history.
+    /// Elects the node to which the old leader sent its conflict history during a planned leader
+    /// transfer. The history may be out of date, because other events may have happened since it
+    /// was sent.
     ElectSuccessor {
         shard: usize,
     },
@@ -108,8 +109,8 @@ pub enum Action {
         which: Which,
         ahead: u64,
     },
-    /// The adjudicator sets how far its timestamps run ahead of the clock (`lead`), and announces a
-    /// closed timestamp without being asked.
+    /// The adjudicator announces a closed timestamp without being asked. It first sets `lead`, the
+    /// amount by which its timestamps run ahead of the clock.
     Push {
         shard: usize,
         which: Which,
@@ -121,7 +122,7 @@ pub enum Action {
     },
 }
 
-/// One adjudicator.
+/// The state of one adjudicator in the model.
 #[derive(Clone, Debug)]
 pub struct Instance {
     pub machine: Arc<Adjudicator>,
@@ -130,13 +131,13 @@ pub struct Instance {
     leadership: Leadership,
     awaits_leadership: bool,
     is_transferring: bool,
-    /// The appends that are not durable yet. The flag is `true` once the append's result has been
-    /// reported as unknown.
+    /// The journal appends that are not durable yet. The `bool` is `true` once the adjudicator has
+    /// been told that the append's result is unknown.
     pending: Vec<(u64, Arc<JournalEntry>, bool)>,
     results: Vec<(u64, Result<Position, JournalError>)>,
 }
 
-/// One entry of an abstract journal.
+/// One durable entry of a journal in the model.
 #[derive(Clone, Debug)]
 pub struct Durable {
     pub term: u64,
@@ -168,8 +169,8 @@ pub struct Shard {
 pub struct HeldClosedTimestamp {
     pub term: u64,
     pub closed: ClosedTimestamp,
-    /// Commits up to this timestamp were still in flight, so they may reach the journal after the
-    /// timestamp was closed.
+    /// When the timestamp was closed, commits up to this timestamp were still being appended. They
+    /// may therefore appear in the journal later without violating the closed timestamp.
     pub in_flight_up_to: Timestamp,
 }
 
@@ -230,8 +231,8 @@ pub fn config(mutation: Option<Mutation>) -> Arc<Config> {
 }
 
 impl World {
-    /// Creates the initial state. Every shard has a leader, whose ceiling is `STRIDE` above the
-    /// current time.
+    /// Creates the initial state. Every shard has a leader, whose ceiling is the current time plus
+    /// `STRIDE`, the step by which a leader raises its ceiling.
     pub fn new(
         requests: &[CommitRequest],
         map: &ShardMap,
@@ -277,8 +278,6 @@ impl World {
         world.start_due();
         world
     }
-
-    // ----- enabled actions -----
 
     /// Lists the actions that are enabled in this state.
     pub fn actions(&self, actions: &mut Vec<Action>) {
@@ -460,8 +459,6 @@ impl World {
             latest: Timestamp(now + self.clock_error),
         }
     }
-
-    // ----- transitions -----
 
     fn deliver(&mut self, message: usize, which: Which, is_duplicated: bool) -> bool {
         let envelope = self.network[message].clone();

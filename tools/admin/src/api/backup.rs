@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Changes the backup settings. The answer is the new backup status.
+    /// Changes the backup settings. The node responds with the new backup status.
     Configure(SettingsChange),
     /// Asks for a hash of the cluster's rows. The answer is a [`ClusterDigest`].
     Digest,

@@ -18,8 +18,9 @@ pub enum ControlRequest {
     Upgrade { program: PathBuf },
 }
 
-/// A path to the socket that fits Linux's length limit for any directory. It is valid while
-/// `directory` is open.
+/// A short path to the control socket in `directory`. It goes through `/proc/self/fd`, so it fits
+/// Linux's length limit for socket paths however long the directory's own path is. It is valid
+/// while `directory` is open.
 pub fn socket_path(directory: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()))
 }

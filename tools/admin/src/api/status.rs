@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use self::disk::DiskStatus;
 pub use self::redundancy::Redundancy;
 
-/// The value that both the node's state and its storage condition have after storage has read a
-/// corrupt block.
+/// The string that the status document shows, both as the node's state and as the condition of its
+/// storage, once storage has read a corrupt block.
 pub const CORRUPT: &str = "corrupt";
 
 /// The response of `/api/v1/status`. Fields may be added, but never changed or removed.

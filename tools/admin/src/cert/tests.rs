@@ -103,7 +103,7 @@ fn certificates_are_created_listed_and_rotated() {
 }
 
 #[test]
-fn rotate_names_damaged_file_and_writes_nothing() {
+fn cert_rotate_reports_a_damaged_file_and_writes_nothing() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path();
     certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
@@ -116,7 +116,7 @@ fn rotate_names_damaged_file_and_writes_nothing() {
 }
 
 #[test]
-fn renewal_switches_to_new_ca_only_after_peers_trust_it() {
+fn certificate_renewal_switches_to_a_new_ca_only_after_peers_trust_it() {
     for skips_second_step in [false, true] {
         let home = tempfile::tempdir().expect("a directory");
         let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
@@ -189,7 +189,7 @@ fn revocation_covers_all_renewals_of_self_issued_certificate() {
 }
 
 #[test]
-fn renewal_overwrites_in_place_when_files_cannot_be_created() {
+fn certificate_renewal_overwrites_in_place_when_temporary_files_cannot_be_created() {
     let home = tempfile::tempdir().expect("a directory");
     let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
     certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");

@@ -59,7 +59,8 @@ pub struct TableOptions {
     scratch_dir: Option<PathBuf>,
 }
 
-/// The signals that end the command. They are caught so that it can clean up.
+/// Listeners for the signals that interrupt the command. The signals are caught so that the command
+/// can clean up before it exits.
 struct Interrupts([Signal; 3]);
 
 impl Interrupts {
@@ -88,7 +89,8 @@ impl Interrupts {
     }
 }
 
-/// An open archive, with the location and key that the clone's node needs to open it too.
+/// An open archive, with its location and key file. The temporary node that serves the restored
+/// data needs them to open the archive too.
 struct Source {
     archive: Archive,
     location: Location,

@@ -1,4 +1,5 @@
-//! Gathers the reports of all nodes for the browsers of one console.
+//! Collects the status and metrics of all nodes, and shares them among the browsers that use one
+//! console.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,8 +72,8 @@ impl Collector {
         resources::points(&self.rings, self.end(), seconds)
     }
 
-    /// The newest sampling interval that all answering nodes have reported, but at most
-    /// `MAXIMUM_DELAY_SLOTS` behind the newest sample of any node.
+    /// The last sampling interval that the charts show. It is the newest one that all answering
+    /// nodes have reported, but at most `MAXIMUM_DELAY_SLOTS` behind the newest sample of any node.
     fn end(&self) -> u64 {
         let newest = self.rings.values().filter_map(Ring::newest_slot).max().unwrap_or(0);
         let answering = self.reports.iter().filter_map(|one| self.rings.get(&one.node));

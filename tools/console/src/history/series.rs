@@ -80,7 +80,8 @@ impl Period {
     }
 }
 
-/// Interpolates within a bucket, as Prometheus's `histogram_quantile` does.
+/// Estimates a quantile from the counts of the latency histogram. It interpolates within a bucket,
+/// as Prometheus's `histogram_quantile` does.
 fn quantile(buckets: &[f64], quantile: f64) -> Option<f64> {
     let mut rank = buckets.iter().sum::<f64>() * quantile;
     let mut lower = 0.0;
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn downsampling_bounds_points_and_preserves_rates() {
+    fn chart_downsampling_bounds_the_number_of_points_and_preserves_rates() {
         let rings = [ring(1..=5_003, 6.0)];
         for seconds in [0, 7, 300, 900, 3_600, u64::MAX] {
             let found = points(rings.iter(), 5_003, seconds);

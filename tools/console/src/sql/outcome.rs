@@ -9,8 +9,8 @@ const MAXIMUM_ROWS: usize = 1_000;
 pub const MAXIMUM_BYTES: usize = 2 << 20;
 /// The memory that one result value uses in addition to its text.
 const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
-/// The maximum number of results kept for a script. A longer script keeps its first results and its
-/// last one.
+/// The maximum number of statement results that are kept for one script. Of a longer script, the
+/// first results and the last result are kept.
 const MAXIMUM_TABLES: usize = 100;
 const MAXIMUM_NOTICES: usize = 100;
 /// The built-in integer, floating-point and numeric types.

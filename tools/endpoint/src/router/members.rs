@@ -1,4 +1,5 @@
-//! Tracks the clusters of the global database, and the highest epoch among them.
+//! Tracks which clusters belong to the global database (a primary and its standbys), and their
+//! highest epoch. The epoch rises with each change of primary.
 //!
 //! A cluster that the primary no longer lists has been removed. The cluster itself may not know
 //! that it was removed, so its reports are ignored, even if they have a higher epoch.
@@ -7,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct Members {
-    /// The highest epoch that each cluster has reported.
+    /// The highest replication epoch that each cluster has reported. The epoch rises with each
+    /// change of primary.
     epochs: BTreeMap<String, u64>,
-    /// For each cluster that has reported as the primary, the clusters that it listed in its last
-    /// such report.
+    /// For each cluster that has reported itself as the primary, the clusters that its last such
+    /// report listed as members of the database.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -52,10 +54,12 @@ impl Members {
         }
     }
 
-    /// Handles a cluster that reports another global database id: forgets its epoch, because it
-    /// never belonged to this database.
+    /// Handles a cluster that reports the id of another global database (a primary and its
+    /// standbys). Such a cluster never belonged to this database, so its epoch is forgotten.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
-        // A node that has not learned the global id yet gives its cluster's id instead.
+        // A node that has not yet learned the id of its global database (a primary and its
+        // standbys) reports its cluster's id instead. That report does not prove that the cluster
+        // belongs to another database.
         if global_id != cluster {
             self.epochs.remove(cluster);
         }

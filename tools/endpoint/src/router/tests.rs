@@ -119,7 +119,7 @@ fn former_primary_is_not_used_when_new_one_is_down() {
 }
 
 #[test]
-fn pool_sends_no_writes_while_two_clusters_claim_to_be_primary() {
+fn endpoint_routes_no_writes_while_two_clusters_claim_to_be_primary() {
     let mut fixture = primary_and_standby();
     fixture.report("b", 1, Primary, 2);
     fixture.report("c", 1, Primary, 2);
@@ -225,7 +225,8 @@ fn router_forgets_an_unlisted_address_only_while_another_node_answers() {
     assert!(!is_polled(&fixture));
 }
 
-/// Node 1 of `a` as the primary, with these standbys.
+/// The topology document of node 1 of the primary cluster `a`, which lists the clusters `standbys`
+/// as its standbys.
 fn primary_listing(standbys: &[&str]) -> Topology {
     let mut document = topology("a", Primary, 1, &[node("a", 1)]);
     let clusters = |id: &&str| topology(id, Standby, 1, &[node(id, 1)]).clusters;
@@ -264,7 +265,7 @@ fn router_discards_the_epoch_of_a_cluster_of_another_database() {
 }
 
 #[test]
-fn router_follows_only_a_restore_at_the_primary_address() {
+fn endpoint_switches_to_a_new_database_only_if_restored_at_the_primarys_address() {
     let mut fixture = primary_and_standby();
     let standby = fixture.first(Service::Reader);
     let replacement = |source: Option<&str>| Topology {

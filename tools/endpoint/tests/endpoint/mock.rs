@@ -72,7 +72,8 @@ fn topology(number: u8, state: &State, http_addr: SocketAddr, sql_addr: SocketAd
     })
 }
 
-/// Declines TLS, and echoes everything after the startup message.
+/// Serves one SQL connection of a mock node: declines TLS, and echoes everything after the startup
+/// message.
 async fn serve_sql(
     mut stream: TcpStream,
     number: u8,

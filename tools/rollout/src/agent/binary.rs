@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saved_binary_is_found_after_its_file_is_replaced() {
+    fn binary_saved_for_rollback_is_found_after_the_original_file_is_replaced() {
         let folder = tempfile::tempdir().expect("a directory");
         let (path, copies) = (folder.path().join("quorate"), folder.path().join("copies"));
         let hashes = Hashes::default();

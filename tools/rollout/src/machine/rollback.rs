@@ -18,7 +18,8 @@ use crate::progress::Phase;
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Upgrade {
-    /// The binary to restart the node on; `None` if it needs no restart.
+    /// The binary on which a rollback must restart the node, or `None` if the node needs no
+    /// restart.
     fn restore_target(&self, node: &Observation) -> Option<&Binary> {
         let id = node.identity.node_id;
         let previous = self.progress.previous.get(&id);
@@ -67,8 +68,9 @@ impl Upgrade {
         let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());
         for (id, previous) in &self.progress.previous {
             let Some(node) = view.node(*id) else {
-                // The node is missing from the view. If every agent answered, the node has been
-                // removed from the cluster and the policy, and needs no rollback.
+                // The node is not among the observed nodes. If every node of the policy could be
+                // observed, this one has been removed from the cluster and from the policy, and
+                // needs no rollback.
                 match unobserved() {
                     Some(reason) => return Some(reason),
                     None => continue,

@@ -1,4 +1,5 @@
-//! Rollouts over simulated clusters: order, time, defects, and a kill at every step.
+//! Tests rollouts on simulated clusters: the order and timing of upgrades, defective binaries, and
+//! resuming after the rollout is killed at any step.
 
 mod fleet;
 
@@ -57,8 +58,8 @@ fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     if fleet.drive(rollout, |_| chances.next() == Some(point)).is_some() {
         return None;
     }
-    // Skip the case in which the rollback has already completed. A second rollout would then start
-    // from the beginning, which other tests cover.
+    // Skip the case in which the rollback completed before the kill. Restarting the rollout would
+    // then begin a new upgrade, which other tests cover.
     let clusters = &fleet.saved.as_ref()?.clusters;
     (clusters["dev-a"].state() != "rolled_back").then_some(())?;
     let outcome = fleet.run();
@@ -79,7 +80,7 @@ fn rollout_upgrades_rings_in_order_respecting_bake_time_and_maintenance_windows(
 }
 
 #[test]
-fn broken_binary_is_rolled_back_within_first_ring() {
+fn rollout_rolls_back_a_broken_binary_within_the_first_group_of_clusters() {
     for (defect, cause) in DEFECTS {
         let mut fleet = Fleet::new(defect);
         let outcome = fleet.run();
@@ -114,7 +115,7 @@ fn end_of_maintenance_window_pauses_rollout_between_nodes() {
 }
 
 #[test]
-fn rollback_blocks_rather_than_lose_quorum() {
+fn rollback_of_a_rollout_blocks_rather_than_lose_quorum() {
     let mut fleet = Fleet::new(Defect::None);
     let outcome = fleet.drive(fleet.prepare(NEW).expect("accepted"), |fleet| {
         fleet.nodes[DEV_A][2].is_running &= !fleet.nodes[DEV_A][1].is_drained;
@@ -145,7 +146,7 @@ fn rollout_abort_at_any_step_restores_the_old_binary() {
 }
 
 #[test]
-fn preflight_refuses_wrong_clusters_and_binaries() {
+fn rollout_refuses_to_start_with_wrong_clusters_or_binaries() {
     let cases: [(fn(&mut Fleet), &str); 7] = [
         (
             |fleet| fleet.policy.clusters[QA].id = Some("other".to_owned()),

@@ -39,8 +39,9 @@ impl Timer {
     }
 }
 
-/// The timers and the last error of a cluster's current upgrade stage. They are reset by each
-/// change of phase or stage, and are not saved, so an interruption loses them.
+/// The timers and the last error of a cluster's current upgrade stage. They are reset whenever the
+/// upgrade moves to another phase or stage. They are kept only in memory, so an interrupted rollout
+/// loses them.
 #[derive(Default)]
 pub struct Attempt {
     pub stage: Timer,
@@ -74,7 +75,8 @@ impl Upgrade {
         (self.progress.phase, self.attempt) = (phase, Attempt::default());
     }
 
-    /// Begins the rollback, unless it has begun.
+    /// Marks the cluster's upgrade as failed and starts its rollback. Does nothing if the rollback
+    /// has already started.
     pub fn fail(&mut self, reason: String) {
         if !matches!(self.progress.phase, Phase::RollingBack { .. }) {
             self.enter(Phase::RollingBack { reason });
@@ -189,8 +191,9 @@ impl Upgrade {
             reason: format!("{}: waiting for the maintenance window at {until}", context.name),
             until,
         });
-        // Do not check the health gates while waiting for the first maintenance window. Until a
-        // node is upgraded, the cluster's health says nothing about the new binary.
+        // If no node has been upgraded yet and no maintenance window is open, wait without running
+        // the health checks. Until a node is upgraded, the cluster's health says nothing about the
+        // new binary.
         if let Some(closed) = closed.clone().filter(|_| self.progress.previous.is_empty()) {
             self.attempt = Attempt::default();
             return closed;

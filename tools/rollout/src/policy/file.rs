@@ -50,7 +50,8 @@ pub struct Cluster {
     pub link: Option<PathBuf>,
 }
 
-/// A node in the policy: either the path of its data directory, or a TOML table.
+/// One node in the policy file. It is written either as the path of its data directory, or as a
+/// TOML table.
 pub struct NodeEntry(pub Node);
 
 #[derive(Default, Deserialize)]

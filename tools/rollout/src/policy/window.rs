@@ -75,7 +75,8 @@ impl Window {
     }
 }
 
-/// When nodes may be restarted; always, if there are no windows.
+/// The maintenance windows, during which nodes may be restarted. An empty list allows restarts at
+/// any time.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     pub windows: Vec<Window>,

@@ -1,4 +1,5 @@
-//! Sends requests to the agent of each node, in this process or through the node's agent command.
+//! Sends requests to the rollout agent of each node. The agent of a local node runs in this
+//! process. That of a remote node is started with the node's `agent` command, such as `ssh`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -20,7 +21,7 @@ const UNEXPECTED: &str = "the agent gave an unexpected answer";
 pub struct Hosts<'a, A> {
     local: &'a Agent<A>,
     /// The binary last seen on each node, keyed by the cluster's name and the node's position in
-    /// the policy.
+    /// the rollout's policy file.
     binaries: RefCell<HashMap<(String, usize), Binary>>,
 }
 

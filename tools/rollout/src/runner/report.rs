@@ -50,7 +50,8 @@ impl Report {
         Report { operation: "rollout", outcome, message, sha256: None, clusters, plan }
     }
 
-    /// Adds the clusters, in the order of their rings.
+    /// Adds each cluster's progress to the report, ordered by ring (a group of clusters that are
+    /// upgraded together).
     pub(super) fn with(mut self, policy: &Policy, progress: &Progress) -> Report {
         for ring in &policy.rings {
             self.clusters.extend(policy.clusters.iter().filter_map(|spec| {
@@ -68,7 +69,7 @@ impl Report {
         Report { sha256: Some(progress.binary.sha256.clone()), ..self }
     }
 
-    /// One line per cluster.
+    /// The report as text, with one line per cluster.
     pub fn summary(&self) -> Vec<String> {
         let line = |cluster: &ClusterReport| {
             let hold = if cluster.held { "; held until quorate cluster finalize" } else { "" };

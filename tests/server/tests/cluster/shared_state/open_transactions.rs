@@ -108,8 +108,8 @@ async fn open_transaction_merges_its_own_grants_with_concurrent_ones() {
     run(&admin, "commit").await;
     assert_eq!(value(&other, holds).await, "t|t|f");
 
-    // If both sessions change the same descriptor, in either order, the open transaction must not
-    // commit.
+    // If both sessions change the same catalog object, in either order, the open transaction must
+    // not commit.
     for begin in ["begin", "set quorate.concurrency = locking; begin"] {
         for is_own_change_first in [true, false] {
             run(&other, "grant select on hr.v to visitor").await;

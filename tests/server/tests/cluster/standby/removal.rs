@@ -36,7 +36,7 @@ async fn standby_removal_survives_restart_and_failover_starts_a_new_global_datab
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn promoted_standby_leaves_when_it_learns_of_its_earlier_removal() {
+async fn promoted_standby_becomes_independent_on_learning_that_its_primary_had_removed_it() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     standby.kill();

@@ -95,7 +95,7 @@ const LOST: &[&str] = &[
     "create function s.one() returns int language sql as 'select 1'",
 ];
 
-/// All rows, and the definitions of the tables.
+/// Returns all rows and all table definitions of the test's schemas, as text.
 async fn contents(client: &Client) -> Vec<String> {
     let users = "relnamespace::regnamespace::text in ('public', 's', 'one', 'two')";
     let tables = format!(
@@ -138,14 +138,15 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
     None
 }
 
-/// Sets `replay.overwrite` in each transaction of the script, so that a table rewrite that was
-/// exported after garbage collection may overwrite existing values when it is replayed.
+/// Turns on the setting `replay.overwrite` in each transaction of the script of exported commits.
+/// Replaying a table rewrite may then overwrite existing values, which is needed if the old row
+/// versions were garbage collected before the export.
 fn overwriting(script: &str) -> String {
     script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
 }
 
-/// Waits until the table's current row versions are garbage collected, so that an export cannot
-/// read them. Repeats `write` meanwhile.
+/// Waits until the table's current row versions are garbage collected, so that the export of lost
+/// commits after a failover cannot read them. Runs the statement `write` repeatedly while it waits.
 async fn collect_versions(server: &Server, table: &str, write: &str) {
     // Use a new connection for each historical read, because a session that keeps reading one
     // snapshot pins it against garbage collection.
@@ -309,7 +310,7 @@ async fn lost_commit_replay_of_a_rewrite_after_gc_stops_before_overwriting_newer
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_after_gc_stops_at_a_bulk_load_begun_before_the_fork() {
+async fn lost_commit_replay_after_gc_stops_at_a_bulk_load_that_the_standby_partly_received() {
     let options = ["--version-retention", "1s", "--concurrency", "locking"];
     let mut old = Server::start(small().with(&options));
     run(&old, "create table other (v int)").await;

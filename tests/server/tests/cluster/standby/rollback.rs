@@ -19,7 +19,8 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
     standby.kill();
     roll_back(&mut primary, &saved);
     primary.restart();
-    // Grow the primary's journals past the standby's checkpoint while the standby is down.
+    // While the standby is down, grow the primary's journals beyond the positions up to which the
+    // standby has replicated.
     for _ in 0..60 {
         run(&primary, "insert into ticks default values").await;
     }
@@ -29,14 +30,15 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
         if status["error"].to_string().contains("the timelines have diverged") {
             return status["lag_seconds"].is_null().then_some(true);
         }
-        // The standby does not always diverge. If the primary starts slowly, it may append so many
-        // ceiling entries that the standby's checkpoint also matches its new history. In that case
-        // the standby must have all rows.
+        // The standby does not always report that its history differs from the primary's. If the
+        // rolled-back primary starts slowly, it may append so many ceiling entries that the
+        // standby's saved journal positions are also valid in the primary's new history. In that
+        // case the standby must have all rows.
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
-        // The standby must remember that it has diverged: after it restarts while the primary is
-        // down, it must still report its lag as null.
+        // The standby must remember that its history has diverged from the primary's. After it
+        // restarts while the primary is down, it must still report its lag as null (unknown).
         primary.kill();
         standby.kill();
         standby.restart();

@@ -185,7 +185,8 @@ async fn standby_seeds_from_the_archive_and_backups_survive_a_switchover() {
     for server in [&first, &second] {
         backup(server, &["verify"]);
     }
-    // Restoring a standby's archive creates an independent global database.
+    // Restoring a standby's archive creates an independent primary, which has no ties to the
+    // original clusters and accepts writes.
     let mut restored = Server::prepare(small());
     let finished =
         command::run(&restored.data_directory(), &["restore", "--archive", &archive("first")]);
@@ -270,8 +271,9 @@ async fn standby_rejects_historical_reads_during_its_seeding_interval() {
     tests::wait::poll(global::LIMIT, has_restarted).expect("it seeds");
     catch_up(&primary, &standby).await;
 
-    // Seeding takes two commits and a round trip, so at least one of the timestamps read below,
-    // which are 500 µs apart, falls within it.
+    // Seeding (copying the primary's rows to the standby) takes two commits and a round trip. The
+    // loop below reads at timestamps 500 µs apart, so at least one of them falls within the
+    // seeding.
     let (client, ended) = (connect(&standby).await, now().await);
     let read = async |micros| {
         client.batch_execute(&format!("select * from t as of system time {micros}000")).await

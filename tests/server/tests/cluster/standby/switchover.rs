@@ -76,7 +76,7 @@ async fn switchover_timeout_or_interruption_leaves_one_primary() {
     first.signal(Signal::CONT);
     catch_up(&first, &second).await;
 
-    // The standby dies as soon as the primary has stopped writes.
+    // Start a switchover, and kill the standby as soon as the primary has stopped accepting writes.
     let directory = second.data_directory();
     let interrupted =
         std::thread::spawn(move || command::run(&directory, &["cluster", "switchover"]));

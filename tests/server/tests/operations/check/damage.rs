@@ -22,7 +22,7 @@ fn summary(report: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn check_finds_and_repairs_damage_from_the_first_release() {
+async fn quorate_check_finds_and_repairs_damage_left_by_the_first_release() {
     let server = golden::open("format-3-damage", Options::default());
     let report = check(&server, &[]);
     let mut found = summary(&report);

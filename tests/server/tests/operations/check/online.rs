@@ -39,7 +39,7 @@ async fn check_passes_under_writers_and_ddl_on_every_node_role() {
 }
 
 #[test]
-fn check_route_requires_the_command_token() {
+fn http_route_of_quorate_check_rejects_requests_without_a_token() {
     let server = Server::start(Options::default());
     let mut stream = TcpStream::connect(server.http_address()).expect("connected");
     stream.write_all(b"POST /api/v1/check HTTP/1.0\r\n\r\n").expect("sent");

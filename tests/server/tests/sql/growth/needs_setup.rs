@@ -1,5 +1,6 @@
-//! Runs the growth tests' queries on PostgreSQL 16 too. Compares the results and the times, and
-//! checks which queries are marked `[grows]`, meaning that they read more rows as the tables grow.
+//! Runs the queries of `tests/growth` on PostgreSQL 16 too, and compares the results and the times
+//! with Quorate's. Also checks that a query is marked `[grows]` only if PostgreSQL reads more rows
+//! for it as the tables grow.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
 use std::fs::{self, Permissions};

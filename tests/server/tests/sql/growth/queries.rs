@@ -28,7 +28,8 @@ const TYPES: &[(&str, u32)] = &[
 
 pub struct Query {
     pub name: String,
-    /// On PostgreSQL too, the query reads more rows as the tables grow.
+    /// Whether the query is expected to read more rows as the tables grow, because it does so on
+    /// PostgreSQL too.
     pub grows: bool,
     /// The query runs as a role to which row-level security applies.
     pub as_member: bool,
@@ -88,7 +89,8 @@ pub fn schema(rows: u64) -> Vec<String> {
     text.replace(":rows", &rows.to_string()).split_terminator(";\n").map(str::to_owned).collect()
 }
 
-/// All queries, or those whose names contain `GROWTH_ONLY`.
+/// All test queries. If the environment variable `GROWTH_ONLY` is set, only those whose names
+/// contain its value.
 pub fn all() -> Vec<Query> {
     let entries = fs::read_dir(folder().join("queries")).expect("the queries");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();

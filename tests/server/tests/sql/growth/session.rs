@@ -85,7 +85,8 @@ impl Session {
         })
     }
 
-    /// The rows, sorted unless the query orders them, and the command tag.
+    /// Runs the query, and returns its rows followed by its command tag. The rows are sorted,
+    /// unless the query has its own ORDER BY.
     pub fn answer(&mut self, query: &Query, form: Form, rows: u64) -> Vec<String> {
         let messages = self.with_statement(query, form, rows, |session| {
             session.rolled_back(query, |session| session.execute(query, form))

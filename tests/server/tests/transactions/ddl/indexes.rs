@@ -50,7 +50,8 @@ async fn reindex_computes_every_entry_again() {
 async fn deleting_a_duplicate_during_a_unique_backfill_keeps_the_other_entry() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
-    // The backfill stays at row 600, in its second batch, until the test has deleted the duplicate.
+    // The index backfill is held at row 600, which is in its second batch, until the test has
+    // deleted the duplicate row.
     let setup = "create table t (id int primary key, n int); create sequence go;
         insert into t select i, i from generate_series(1, 1600) i; insert into t values (2000, 1);
         create function slow(n int) returns int immutable language plpgsql as 'begin

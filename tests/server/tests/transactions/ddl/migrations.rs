@@ -1,5 +1,5 @@
-//! Schema migrations finish while other sessions keep writing, and stay correct if their DDL lease
-//! expires.
+//! Tests that schema migrations finish while other sessions keep writing. A migration holds a lease
+//! that blocks other commits on its tables, and must stay correct if that lease expires.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

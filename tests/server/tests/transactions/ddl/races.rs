@@ -86,7 +86,8 @@ async fn state(client: &Client) -> Vec<String> {
     state
 }
 
-/// Whether `sql` succeeded. Any error but an internal one is a valid way to lose a race.
+/// Runs `sql`, and returns whether it succeeded. After a failure it rolls back. Any SQL error is an
+/// acceptable way to lose a race, except an internal error (class XX), which fails the test.
 async fn succeeds(client: &Client, sql: &str) -> bool {
     let Err(error) = client.batch_execute(sql).await else { return true };
     assert!(error.code().is_some() && !sqlstate(&error).starts_with("XX"), "{sql}: {error:?}");

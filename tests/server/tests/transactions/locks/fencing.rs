@@ -11,9 +11,9 @@ use super::outcome::final_status;
 use super::{TIMEOUT, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frozen_node_cannot_commit_after_lock_expiry_or_an_aborted_status() {
-    // Prevent elections. A new leader would reject the old snapshots by itself, and the test would
-    // pass without any fencing.
+async fn paused_node_cannot_commit_after_its_lock_expires_or_its_transaction_is_reported_aborted() {
+    // Prevent leader elections. A new leader would reject the old snapshots as too old, and the
+    // test would pass even if commits under an expired lock were not refused.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
     let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
     let servers = forming::nodes_of(vec![options.clone(), short_lease, options], None);
@@ -34,7 +34,8 @@ async fn frozen_node_cannot_commit_after_lock_expiry_or_an_aborted_status() {
     frozen.signal(Signal::STOP);
     assert_eq!(final_status(&other, &status).await, "aborted");
     run(&other, "select pg_advisory_lock(1), pg_advisory_lock(3)").await;
-    // This COMMIT races with the node's detection of its expired lease.
+    // Send the COMMIT while the node is still frozen. When the node resumes, it may handle the
+    // COMMIT before it notices that its lock lease has expired.
     committing.send(&frontend::query("commit"));
     frozen.signal(Signal::CONT);
 

@@ -1,4 +1,5 @@
-//! The locks of a dead client, query processor or node are freed, and a lost lock loses no update.
+//! Tests that the locks of a dead client, query processor or node are freed, and that losing a lock
+//! never causes a lost update.
 
 use rustix::process::{Pid, Signal, kill_process};
 use tests::connect::{connect, sqlstate};

@@ -30,7 +30,8 @@ fn in_processes() -> Options {
     Options::default().with(&["--qp-isolation", "process"])
 }
 
-/// Three nodes that keep their locks through a stall of the machine.
+/// Starts three nodes whose timeouts are long enough that they keep their locks if the test machine
+/// stalls.
 fn stable_cluster(options: Options) -> Vec<Server> {
     forming::nodes(3, &forming::stall_tolerant(options))
 }
@@ -43,7 +44,8 @@ async fn value(client: &Client, sql: &str) -> String {
     rows(client, sql).await.remove(0)
 }
 
-/// Runs the scripts in both protocols and both kinds of query processor.
+/// Runs the scripts twice: with the default options in the simple query protocol, and with query
+/// processors as child processes in the extended protocol.
 async fn check(scripts: &[Script]) {
     for (options, protocol) in
         [(Options::default(), Protocol::Simple), (in_processes(), Protocol::Extended)]

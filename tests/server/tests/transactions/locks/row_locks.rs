@@ -68,9 +68,9 @@ async fn locking_clause_conflicts_with_updates_of_exactly_its_rows() {
         for (sql, expected) in LOCKED {
             let mut locked = Vec::new();
             for id in 1..=3 {
-                // Run an empty transaction first. After a conflict, the session's next transaction
-                // takes the contended row's lock in the hot-key queue, and the real transaction
-                // must not do that, because it would block the writer.
+                // Run an empty transaction first. After a conflict, the server makes the session's
+                // next transaction lock the contended row. The transaction under test must not take
+                // that lock, because it would block the writer.
                 run(&locker, "select").await;
                 run(&locker, &format!("begin; {sql}")).await;
                 run(&writer, &format!("update t set n = n + 1 where id = {id}")).await;

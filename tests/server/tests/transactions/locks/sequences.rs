@@ -24,8 +24,8 @@ async fn sequence_values_are_gapless_and_ordered_across_nodes() {
         for (expected, client) in (1..=100).zip(clients.iter().cycle()) {
             assert_eq!(next(client).await, expected);
         }
-        // A node reserves sequence values in batches. The session's next request gives back the
-        // unused values of its last batch, so there is no gap.
+        // A node reserves sequence values in batches. The session's next `nextval` request gives
+        // back the unused values of its last batch, so there is no gap.
         let bulk = "select max(nextval('s')) from generate_series(1, 1000)";
         for (round, client) in (0..).zip(&clients) {
             assert_eq!(value(client, bulk).await, (1_100 + round * 1_001).to_string());

@@ -1,4 +1,5 @@
-//! Statements after an advisory lock see what earlier holders committed, or fail with 40001.
+//! Tests that after a session acquires an advisory lock, its statements either see what the lock's
+//! earlier holders committed, or fail with 40001.
 
 use tests::connect::{connect, rows};
 use tests::script::Script;

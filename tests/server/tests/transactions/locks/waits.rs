@@ -29,7 +29,7 @@ async fn read_committed_and_mixed_modes_work_across_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn optimistic_and_locking_transactions_share_rows() {
+async fn optimistic_and_locking_transactions_can_write_the_same_rows() {
     check(&[Server::start(locking(Options::default()))], MIXED_MODES, Protocol::Extended).await;
 }
 
@@ -57,7 +57,7 @@ async fn locking_mode_changes_the_default_isolation_level() {
 
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn commit_fails_after_reading_a_reverted_delta_on_a_locked_row() {
+async fn lock_holder_cannot_commit_after_reading_an_increment_that_was_later_undone() {
     const CASE: &str = "
 # the holder writes what it read while the counter was raised
 1 create table room (id int primary key, guests bigint with (merge = delta))

@@ -26,7 +26,8 @@ async fn session(server: &Server, mode: &str) -> Client {
 
 #[tokio::test]
 async fn rows_committed_ahead_are_hidden_from_their_statement_and_older_cursors() {
-    // With this memory limit, the load would spill if its rows were not committed ahead.
+    // The memory limit is so low that the bulk insert below would spill to disk if its rows were
+    // not committed ahead.
     let server = Server::start(Options::default().with(&["--transaction-memory", "15MiB"]));
     for mode in MODES {
         let client = session(&server, mode).await;
@@ -48,7 +49,7 @@ async fn rows_committed_ahead_are_hidden_from_their_statement_and_older_cursors(
 }
 
 #[tokio::test]
-async fn statement_changes_a_row_of_a_fresh_table_only_once() {
+async fn update_changes_a_row_committed_ahead_only_once_per_statement() {
     let server = Server::start(Options::default());
     let source = "(select g id, v from generate_series(0, 1) v, generate_series(1, 100) g order by v, g) source";
     for mode in MODES {
@@ -131,8 +132,9 @@ async fn commit_fails_if_its_rows_committed_ahead_were_reclaimed() {
         run(&client, &format!("begin; {first}")).await;
         clients.push(client);
     }
-    // Restart node 1 while node 2, which runs the transactions, is paused. Node 1 then never learns
-    // of node 2's snapshot pins, so at startup it deletes the transactions' rows as orphaned.
+    // Restart node 1 while node 2, which runs the transactions, is paused. Node 1 then does not
+    // learn that the transactions are still open, so at startup it deletes the rows that they
+    // committed ahead.
     run(&connect(&nodes[1]).await, "select count(*) from old").await;
     nodes[1].stop();
     nodes[2].signal(Signal::STOP);

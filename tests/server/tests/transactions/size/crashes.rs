@@ -18,8 +18,9 @@ const DEFAULT_ROWS: u64 = 1_000;
 /// The disk space allowed in addition to the live rows: for transaction outcomes, the catalog, the
 /// rows' padding, and garbage that is too small to trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
-/// The disk space allowed per row. A row and its index entry compress to three quarters of this, so
-/// one uncollected old version of each row would exceed the limit.
+/// The disk space that the test allows per row. A row and its index entry compress to three
+/// quarters of this, so the limit is exceeded if garbage collection leaves one old version of each
+/// row.
 const BYTES_PER_ROW: u64 = 30;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -34,8 +35,9 @@ fn limit() -> Duration {
     LIMIT + Duration::from_millis(row_count() / 4)
 }
 
-/// The node options for these tests. With the default `LARGE_ROWS`, the transaction spills only
-/// under a small memory limit. With a very large row count, it spills under the default options.
+/// The node options for these tests. The test's transaction must spill to disk. With the default
+/// row count (`LARGE_ROWS`), that needs a small memory limit. With a very large row count, it
+/// spills under the default options.
 fn options() -> Options {
     let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
     options.with(&["--version-retention", "3s"])
@@ -93,7 +95,8 @@ fn restore(archive: &str, time: &str) -> Server {
     restored
 }
 
-/// A standby and a backup archive, in which a large commit must be atomic too.
+/// The other places in which the test checks that a large commit is atomic: a standby and a backup
+/// archive.
 #[derive(Default)]
 struct Copies<'a> {
     standby: Option<Server>,
@@ -125,9 +128,9 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // Spread the kills over the commit's duration: divide it into one interval per kill, and
-        // kill at a random point of the interval. The early intervals are shorter, because the
-        // transaction becomes committed early in that duration.
+        // Spread the kills over the time that the commit takes: divide that time into one interval
+        // per kill, and kill at a random point of this round's interval. The early intervals are
+        // shorter, because the commit becomes durable early in that time.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
         let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
         tokio::time::sleep(delay).await;

@@ -1,4 +1,5 @@
-//! Transactions that spill and are staged: their own reads, their constraints and their conflicts.
+//! Tests large transactions, whose writes spill to disk and are staged before the commit: reads of
+//! their own writes, constraints and conflicts.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -67,7 +68,9 @@ async fn spilled_writes_keep_savepoints_cursors_and_unique_checks() {
     assert_intact(&server);
 }
 
-/// Runs `other` while `large` is open, and returns how the commit of `large` ends.
+/// Runs the SQL `large` in a transaction on `one`, and the SQL `other` on `two` while that
+/// transaction is open. Then commits the transaction, and returns `ok` or the SQLSTATE of the
+/// failure.
 async fn commit_after(one: &Client, two: &Client, large: &str, other: &str) -> String {
     run(one, &format!("begin; {large}")).await;
     run(two, other).await;

@@ -31,7 +31,7 @@ const TABLES: &str = "create table clock as select 0 n; create table gone as sel
 
 /// Checks: I2, S2
 #[tokio::test]
-async fn imported_snapshot_survives_exporter_commit_recycling_and_drop() {
+async fn imported_snapshot_survives_exporter_commit_processor_recycling_and_drop_table() {
     let mut nodes = vec![Server::start(short_retention())];
     let gateway = isolated(short_retention()).with(&["--role", "gateway", "--qp-max-age", "2s"]);
     nodes.extend(forming::join(&nodes[0], vec![gateway]));
@@ -53,8 +53,9 @@ async fn imported_snapshot_survives_exporter_commit_recycling_and_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // Wait until heartbeats have told the other node about the imported snapshot's pin. The wait
-    // lasts for three query processor recycles, because the first recycle could happen immediately.
+    // Wait until heartbeats have told the other node that the imported snapshot is in use, so that
+    // it keeps the snapshot's row versions. Time is measured here in query processor restarts. The
+    // test waits for three, because the first could happen immediately.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;
@@ -108,7 +109,8 @@ async fn old_transactions_are_revalidated_after_a_leader_crash() {
         run(&other, beside).await;
         open.push(client);
     }
-    // Killing the leader gives every shard that it led a new adjudicator, without conflict history.
+    // Kill the leader. Every shard that it led gets a new adjudicator, whose conflict history is
+    // empty.
     let survivor = (leader + 1) % 3;
     nodes[leader].kill();
     let all_shards =

@@ -34,7 +34,7 @@ async fn run(client: &Client, sql: &str) {
     }
 }
 
-/// The only row of the result.
+/// Runs `sql`, which must return exactly one row, and returns that row as text.
 async fn value(client: &Client, sql: &str) -> String {
     let mut found = rows(client, sql).await;
     assert_eq!(found.len(), 1, "{sql}: {found:?}");

@@ -48,13 +48,13 @@ async fn concurrent_nextval_does_not_abort_sequence_ddl() {
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
 }
 
-/// Before the second DROP, the transaction sends an internal commit (a barrier) that validates the
-/// first DROP. One adjudicator shard rejects that commit because its snapshot is too old. The
-/// transaction must still commit.
+/// Before the second DROP, the server validates the first DROP by sending an internal commit
+/// request on behalf of the transaction. One adjudicator shard rejects that request because its
+/// snapshot is too old. The transaction must still commit.
 #[tokio::test]
 async fn ddl_transaction_commits_although_a_shard_finds_its_snapshot_too_old() {
     let (server, migration, other) = server_with_short_history().await;
-    // Enough tables for their catalog rows to be on several shards.
+    // Use enough tables that their catalog rows are spread over several shards.
     let tables = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];
     for filler in 0..FILLERS {
         for table in tables.into_iter().chain(["b"]) {

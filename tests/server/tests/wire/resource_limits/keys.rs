@@ -44,7 +44,8 @@ async fn oversized_keys_are_refused_and_can_be_searched_for() {
     }
 }
 
-/// `golden/oversized-key.sql` produced the archived data directory.
+/// The test opens a data directory that is checked in as an archive. It was created by running the
+/// script `golden/oversized-key.sql`.
 #[tokio::test]
 async fn old_data_directory_with_an_oversized_key_opens_with_its_rows() {
     let mut server = Server::start(Options::default());

@@ -6,12 +6,12 @@ mod keys;
 mod memory;
 mod recursion;
 
-/// `item(1)` to `item(count)`, joined.
+/// Joins the strings `item(1)` to `item(count)` with `separator`.
 fn list(count: usize, separator: &str, item: impl Fn(usize) -> String) -> String {
     (1..=count).map(item).collect::<Vec<_>>().join(separator)
 }
 
-/// `inner`, wrapped `depth` times.
+/// Encloses `inner` in `depth` copies of `open` and of `close`.
 fn nested(depth: usize, open: &str, inner: &str, close: &str) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
 }

@@ -14,7 +14,8 @@ const LEVELS: [(Level, &str); 4] = [
     (Level::StrictSerializable, "strict-serializable"),
 ];
 
-/// The history in adya's format: one JSON event per line.
+/// Converts the history to the input format of `adya`, a third-party isolation checker: one JSON
+/// event per line.
 fn as_json(history: &History) -> String {
     let mut events: Vec<(u32, String)> = Vec::new();
     for (number, one) in history.transactions.iter().enumerate() {
@@ -89,7 +90,8 @@ fn isolation_checker_agrees_with_the_adya_crate_on_random_histories() {
     assert!(valid > histories && invalid > histories / 4, "{valid} valid, {invalid} invalid");
 }
 
-/// Corpus histories on which adya's verdict differs, with the reason.
+/// The test histories on which the third-party checker `adya` gives a different verdict than ours,
+/// each with the reason.
 const DIFFERENT: [(&str, &str); 1] =
     [("bad-garbage-read", "a garbage value has no writer, so Elle and adya add no edge")];
 

@@ -34,16 +34,18 @@ fn names(report: &Report) -> BTreeSet<String> {
     report.findings.iter().map(|finding| finding.name()).collect()
 }
 
-/// Whether the anomalies that our checker `found` include the one that Elle reports (`expected`).
+/// Whether the anomalies that our checker `found` include the one that Elle, Jepsen's isolation
+/// checker, reports (`expected`).
 ///
-/// Our real-time order includes process order, so Elle's process cycles are real-time cycles here.
-/// A read that misses an acknowledged append is a cycle for Elle; here it is a lost append, a
-/// cycle, or both.
+/// The two checkers name some anomalies differently. Our real-time order includes the order within
+/// each client, so Elle's `-process` cycles are `-realtime` cycles here. Elle reports a read that
+/// misses an acknowledged append as a cycle; our checker reports a lost append, a cycle, or both.
 fn covers(found: &BTreeSet<String>, expected: &str) -> bool {
     let expected = expected.replace("-process", "-realtime");
     found.contains(&expected)
         || found.iter().any(|name| name.strip_suffix("-realtime") == Some(&expected))
-        // A shorter cycle through real time proves the same anomaly.
+        // Our checker may report a shorter cycle of another class for the same anomaly, so accept
+        // these classes too.
         || (expected == "G-single-realtime"
             && ["G-nonadjacent", "G0-realtime"].iter().any(|other| found.contains(*other)))
 }

@@ -22,7 +22,7 @@ use self::directory::Saved;
 use super::{Provision, RECOVERY, World};
 use crate::plan::Mutant;
 
-/// The time between two checks of all rows.
+/// The simulated time between two checks of the rows of all clusters.
 const STEP: u64 = 100 * MILLI;
 /// How long all clusters must look healthy before the simulation accepts that they are. A standby
 /// reports no error until it has tried to reach its primary.
@@ -30,7 +30,8 @@ const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]
 struct Site {
-    /// Which start of the machine's process `service` belongs to.
+    /// The machine's `incarnation` (which identifies one start of its process) at the time when
+    /// `service` was started.
     incarnation: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
@@ -233,7 +234,7 @@ impl Run<'_> {
         (0..self.sites.len()).find(|at| self.world.cluster_id(*at) == id)
     }
 
-    /// Whether the cluster is a standby with all rows of its primary.
+    /// Whether the cluster with index `at` is a standby that has all rows of its primary.
     fn follows(&self, at: usize) -> bool {
         let status =
             self.status(at).filter(|one| one.role == ClusterRole::Standby && one.error.is_none());
@@ -271,8 +272,9 @@ fn has_diverged(status: &Status) -> bool {
     status.error == Some(Error::Diverged.to_string())
 }
 
-/// Whether the cluster needs `rejoin` to follow the primary again. That includes a fenced former
-/// primary, because exporting its lost commits needs SQL, which the simulator lacks.
+/// Whether the cluster needs the `rejoin` command to follow the primary again. In the simulator a
+/// fenced former primary needs it too: a real one first exports its lost commits, but that needs
+/// SQL, which the simulator lacks.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

@@ -148,7 +148,8 @@ fn frame_and_handshake_decoders_never_panic() {
         mutate(&mut bytes, random);
         let mut from = BytesMut::from(&bytes[..]);
         while let Ok(Some(frame)) = Frame::decode(&mut from, MOST) {
-            // An accepted frame must encode again, to a bounded size.
+            // A frame that was decoded successfully must be encodable again, and the encoding must
+            // not be much larger than the input.
             let mut again = BytesMut::new();
             frame.encode(&mut again);
             assert!(again.len() <= bytes.len() * 3 + 64, "{frame:?}");

@@ -1,5 +1,5 @@
-//! Model check of rows that are committed ahead of their transaction: all interleavings are
-//! correct, and each rule of the protocol is needed.
+//! Model check of rows that are committed ahead of their transaction. All interleavings must be
+//! correct, and leaving out any one rule of the protocol must cause a violation.
 
 use model::ahead::{Model, Mutation, Violation};
 

@@ -42,7 +42,7 @@ fn commit_protocol_upholds_its_properties_in_every_interleaving() {
 
 /// Checks: I1, I2, D1, D2, F1, F2, A1
 #[test]
-fn commit_protocol_upholds_its_properties_in_the_first_states_of_the_large_scenarios() {
+fn commit_protocol_upholds_its_properties_in_a_bounded_search_with_all_faults() {
     let states = std::env::var("MODEL_STATES").ok().and_then(|text| text.parse().ok());
     for scenario in scenarios::large() {
         let report = explore(&scenario.world(None), states.unwrap_or(30_000));

@@ -40,17 +40,17 @@ fn model_checker_catches_a_new_leader_that_accepts_too_old_snapshots() {
 }
 
 #[test]
-fn ignored_tau_max_is_caught_as_lost_update() {
+fn model_checker_catches_a_commit_above_tau_max_as_a_lost_update() {
     caught_in("ring, time", Mutation::IgnoreTauMax, &[Property::I1]);
 }
 
 #[test]
-fn acknowledgement_before_durable_is_caught() {
+fn model_checker_catches_a_commit_acknowledged_before_it_is_durable() {
     caught_in("ring, time", Mutation::AcknowledgeBeforeDurable, &[Property::D1]);
 }
 
 #[test]
-fn abort_on_lost_decision_is_caught_as_lost_update() {
+fn model_checker_catches_a_shard_that_treats_a_lost_commit_decision_as_an_abort() {
     caught_in("ring, time", Mutation::AbortOnLostDecision, &[Property::I1]);
 }
 
@@ -60,7 +60,7 @@ fn model_checker_catches_a_reused_commit_timestamp() {
 }
 
 #[test]
-fn skipped_write_check_is_caught_as_lost_update() {
+fn model_checker_catches_a_skipped_write_conflict_check_as_a_lost_update() {
     caught_in("ring, time", Mutation::SkipWriteCheck, &[Property::I1]);
 }
 
@@ -83,15 +83,15 @@ fn model_checker_catches_forgotten_commit_outcomes_as_a_double_commit() {
     );
 }
 
-/// A new leader may refuse a repeated request because its snapshot is too old. It must not then
-/// tell the other participants to release their locks, because the previous leader may have
-/// committed the transaction.
+/// A new leader may refuse a retried multi-shard commit because its snapshot is too old. It must
+/// not then tell the other shards to unfence the transaction's keys, because the previous leader
+/// may have committed the transaction.
 #[test]
 fn model_checker_catches_a_new_leader_aborting_its_predecessors_commit() {
     caught_in("pair, retry", Mutation::AbortWithoutAuthority, &[Property::I1]);
 }
 
 #[test]
-fn commit_below_a_pushed_closed_timestamp_is_caught() {
+fn model_checker_catches_a_commit_below_an_announced_closed_timestamp() {
     caught_in("pair, push", Mutation::ForgetPushedTimestamp, &[Property::I2, Property::F2]);
 }

@@ -1,11 +1,11 @@
-//! Model check of how READ COMMITTED transactions are revalidated against storage: the rules are
-//! correct, and each rule is needed.
+//! Model check of how a READ COMMITTED transaction checks in storage that its locked rows are
+//! unchanged. The rules must be correct, and leaving out any one of them must cause a violation.
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
 /// Checks: I1
 #[test]
-fn validating_only_the_value_at_lock_time_loses_an_update() {
+fn read_committed_loses_an_update_if_it_validates_only_the_value_at_lock_time() {
     for rule in [KeyRule::Versions, KeyRule::ValuesAtEachClaim] {
         assert!(check_counter(rule).expect("no lost update") > 500);
     }

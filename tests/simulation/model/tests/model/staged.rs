@@ -1,5 +1,6 @@
-//! Model check of large transactions and revalidation: all interleavings are correct, and each rule
-//! of the protocol is needed.
+//! Model check of large transactions, and of revalidation, in which a transaction checks for
+//! conflicts in storage instead of in the conflict history. All interleavings must be correct, and
+//! leaving out any one rule of the protocol must cause a violation.
 
 use model::staged::{Model, Mutation, Plan, Violation};
 

@@ -1,5 +1,5 @@
-//! Planned leader transfers: every interleaving upholds the properties, and each rule of the
-//! handover is needed.
+//! Model checks of planned leader transfers: the properties hold in every interleaving, and
+//! disabling any one rule of the transfer violates a property.
 
 use adjudicator::Mutation;
 use model::{Property, explore, scenarios};
@@ -17,7 +17,7 @@ fn leader_transfers_uphold_the_commit_protocols_safety_properties() {
 }
 
 #[test]
-fn each_omitted_rule_of_the_handover_is_caught() {
+fn model_checker_catches_each_omitted_rule_for_leader_transfers() {
     for (name, mutation, expected) in [
         ("vote, transfer", Mutation::HandOverOpenVotes, &[Property::I1][..]),
         ("late, transfer", Mutation::AdoptAtAnyPosition, &[Property::I1, Property::I2]),

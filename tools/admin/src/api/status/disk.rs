@@ -1,4 +1,5 @@
-//! The disk's part of the status document, and its warnings.
+//! The part of a node's status document that describes its disk, and the warnings derived from that
+//! part.
 
 use membership::disk::DiskHealth;
 use serde::{Deserialize, Serialize};

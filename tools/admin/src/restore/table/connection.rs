@@ -1,4 +1,5 @@
-//! The SQL sessions of a table restore, in the clone and in the running cluster.
+//! The SQL sessions that a table restore uses: on the temporary node that serves the archived data,
+//! and on the running cluster.
 
 use exit::{Code, Exit};
 use shell::connection::{ConnectError, ConnectOptions, Session};
@@ -15,8 +16,8 @@ const SETTINGS: &str = "\
     SET quorate.max_staleness = 0; SET row_security = off; SET quote_all_identifiers = off;
     SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
     SET lc_monetary = 'C'; SET array_nulls = on";
-/// Makes the server print every name with its schema, and keeps user-defined functions out of this
-/// command's queries.
+/// This setting makes the server print every name with its schema. It also prevents this command's
+/// queries from resolving to user-defined functions.
 pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog";
 
 /// The connection options for one database.
@@ -36,7 +37,8 @@ impl Database {
         })
     }
 
-    /// Opens a session. It uses its role's search path until the caller runs [`QUALIFY_NAMES`].
+    /// Opens a session on this database. The session has its role's usual search path until the
+    /// caller runs [`QUALIFY_NAMES`].
     pub async fn connect(&self) -> Result<Session, Exit> {
         let session = shell::connection::open(&self.0, 0, |_| {}).await.map_err(|error| {
             let is_down = matches!(error, ConnectError::Unreachable { .. });

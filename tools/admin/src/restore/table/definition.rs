@@ -29,8 +29,8 @@ const COLUMNS: &str = "\
             WHERE k.conrelid = a.attrelid AND k.contype = 'p')
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
     WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
-/// Selects the properties that determine which input a user-defined type accepts, its enum labels,
-/// and its component types.
+/// A query for everything that determines which values a user-defined type accepts: its properties
+/// and constraints, its enum labels, and the types that it is built from.
 const TYPE_FACTS: &str = "\
     SELECT concat_ws(' ', format_type(t.oid, NULL), t.typtype, t.typnotnull, t.typtypmod,
              format_type(t.typbasetype, NULL),
@@ -64,7 +64,7 @@ pub struct Request<'a> {
 struct Column {
     name: String,
     past_type: String,
-    /// A built-in type that holds every value of `past_type`.
+    /// A built-in type that can hold every value of `past_type`, the column's type in the archive.
     plain_type: String,
     is_plain: bool,
     is_not_null: bool,
@@ -296,9 +296,9 @@ async fn read_columns(
     Ok(columns)
 }
 
-/// Describes the type `root` as a set of strings, with one for each user-defined type that it
-/// contains and one for each enum label. If a type has only gained enum labels, its new set is
-/// therefore a superset of the old one.
+/// Describes the type `root` as a set of strings: one for each user-defined type that it contains,
+/// and one for each enum label. A type that has only gained enum labels therefore has a superset of
+/// its old description.
 async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Error> {
     let (mut facts, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([0]), vec![root]);
     while let Some(oid) = pending.pop() {
@@ -313,9 +313,9 @@ async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Erro
     Ok(facts)
 }
 
-/// The built-in type in which values of type `oid` can be stored. A domain gives its base type, any
-/// other type that depends on the catalog gives `text`, and an array gives an array of the
-/// converted element type.
+/// The built-in type in which values of type `oid` can be stored. For a domain, that is its base
+/// type. For any other type that depends on the catalog, it is `text`. For an array, it is an array
+/// of the converted element type.
 async fn plain_type(past: &Client, mut oid: u32, mut modifier: i32) -> Result<String, Error> {
     let mut is_array = false;
     loop {

@@ -24,8 +24,8 @@ use super::definition::Definition;
 const STATEMENT_BYTES: u64 = 16 << 20;
 /// The bytes that each row adds to a transaction's size besides its values.
 const ROW_OVERHEAD_BYTES: u64 = 64;
-/// After a transaction exceeds the size limit, the next attempt uses transactions this many times
-/// smaller.
+/// If a transaction of the table copy exceeds the server's size limit, the copy starts again with
+/// transactions that are smaller by this factor.
 const SHRINK_FACTOR: u64 = 4;
 const MAX_CONFLICTS: u32 = 5;
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,15 +46,15 @@ struct Attempt<'a> {
     writer: Session,
     /// The table that is filled, as SQL text.
     table: String,
-    /// The number of bytes after which each transaction that fills the staging table commits.
+    /// The load commits a transaction whenever it has written this many bytes to the staging table.
     /// `None` if the load uses a single transaction and no staging table.
     transaction_bytes: Option<u64>,
     uncommitted: Size,
     rows: u64,
 }
 
-/// Copies the table's rows from the `past` database into a new table of the `present` one. Returns
-/// the number of rows.
+/// Copies the table's rows from `past`, the database as restored from the archive, into a new table
+/// in `present`, the running database. Returns the number of rows.
 pub async fn run(
     past: &Database,
     present: &Database,
@@ -173,7 +173,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Ends both sessions and drops the staging table. Returns the size of the last transaction.
+    /// Gives up this attempt to load the table: ends its reading and its writing session, and drops
+    /// the staging table. Returns the size of the attempt's last transaction.
     async fn abandon(self, present: &Database, interrupts: &mut Interrupts) -> Size {
         let Attempt { reader, writer, table, transaction_bytes, uncommitted, .. } = self;
         // Cancel the COPY. Otherwise the driver would read all remaining rows before it closes the
@@ -202,8 +203,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Rolls back the open transaction. Also waits for a COMMIT in progress, which may create the
-/// staging table.
+/// Rolls back the session's open transaction. If a COMMIT is still in progress, this waits for it,
+/// because that COMMIT may create the staging table that the caller must drop.
 async fn roll_back(session: &Session) {
     loop {
         // Repeat the cancel request, because it has no effect on a statement that has been sent but

@@ -36,8 +36,9 @@ const NODE_OPTIONS: [&str; 7] = [
     "--end-with-parent",
 ];
 
-/// A temporary node that serves the archived database. Dropping it ends the node, releases its pin
-/// on the archive's files and removes its directory, in that order.
+/// A temporary node that serves the archived database. Dropping this value stops the node, then
+/// releases the pin that protects the archive's files from deletion, and then removes the node's
+/// directory.
 pub struct TemporaryClone<'a> {
     archive: &'a Archive,
     pin: String,
@@ -74,8 +75,8 @@ impl<'a> TemporaryClone<'a> {
         };
         origin.write(&path)?;
         let engine = open_engine(&path.join("storage"))?;
-        // Pin the archive's files with `PinKind::Restore`, because that kind of pin expires if this
-        // process is killed.
+        // Protect the archive's files from deletion with a pin of kind `PinKind::Restore`, because
+        // such a pin expires if this process is killed.
         archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
         write_identity(lock, archive)?;
         write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;

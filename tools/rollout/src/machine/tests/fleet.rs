@@ -46,8 +46,8 @@ pub enum Defect {
     NeverReady,
     DiskFull,
     FailsCheck,
-    /// The node exits later. This defect and the two below begin half an hour after the start, on
-    /// all nodes at once.
+    /// Nodes on the new binary exit half an hour after the simulation starts. The two defects below
+    /// appear at that time too, and each affects all upgraded nodes at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,
@@ -205,8 +205,9 @@ impl Fleet {
         self.saved = Some(rollout.progress());
     }
 
-    /// Drives the rollout like the real runner, until it ends or `is_killed` returns true. That is
-    /// checked before and after each action, and between steps.
+    /// Runs the rollout's state machine on the simulated clusters, as the real runner does. Returns
+    /// `None` if `is_killed` returns true before the rollout ends. `is_killed` is called before and
+    /// after each action, and between steps.
     pub fn drive(
         &mut self,
         mut rollout: Rollout,

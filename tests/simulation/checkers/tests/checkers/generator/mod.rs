@@ -10,17 +10,17 @@ use rand::{Rng, SeedableRng};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     None,
-    /// Each read takes a snapshot of its own.
+    /// Deliberate bug: each read takes a new snapshot, as under READ COMMITTED.
     ReadCommitted,
-    /// Write conflicts are not detected.
+    /// Deliberate bug: write conflicts are not detected.
     NoCheck,
-    /// Snapshots may be old.
+    /// Deliberate bug: a transaction may get an outdated snapshot.
     Stale,
-    /// Some keys of a commit become visible later.
+    /// Deliberate bug: some keys of a commit become visible later than its other keys.
     Torn,
-    /// Some writes of a commit are dropped.
+    /// Deliberate bug: some writes of a committed transaction are dropped.
     Lossy,
-    /// Failed transactions may be applied.
+    /// Deliberate bug: the writes of a failed transaction may take effect.
     AppliedFailure,
 }
 

@@ -33,7 +33,8 @@ const READY_POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, PartialEq, Eq)]
 pub enum Chain {
     Seeding,
-    /// One unbroken chain, with the id of its last write.
+    /// The rows form one unbroken chain, in which each write names the previous one. The value is
+    /// the id of the last write.
     Whole(u64),
     Broken(String),
 }
