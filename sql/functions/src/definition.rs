@@ -50,8 +50,8 @@ pub enum FunctionBody {
     Aggregate(&'static AggregateDef),
     /// A window function. The executor's window node implements it, and identifies it by name.
     Window,
-    /// Needs the session's catalog, like `pg_get_indexdef` or `has_table_privilege`. Dispatched by
-    /// name to [`EvalContext::catalog_function`].
+    /// A function that needs the session's catalog, such as `pg_get_indexdef` or
+    /// `has_table_privilege`. It is dispatched by name to [`EvalContext::catalog_function`].
     Catalog,
     /// As [`FunctionBody::Catalog`], but returns rows.
     CatalogSet,
@@ -135,7 +135,8 @@ impl FunctionDef {
         }
     }
 
-    /// Creates the initial state of one group. `definition` is this aggregate's body.
+    /// Creates the initial state of this aggregate function for one group. `definition` is the
+    /// `AggregateDef` in the function's body.
     pub fn accumulator(
         &self,
         definition: &AggregateDef,
@@ -182,11 +183,13 @@ impl From<&'static FunctionDef> for FunctionRef {
     }
 }
 
-/// Compares by identity. Both functions must have been resolved in the same catalog snapshot.
+/// Two references are equal if they refer to the same function. Both must have been resolved in the
+/// same catalog snapshot.
 impl PartialEq for FunctionRef {
     fn eq(&self, other: &FunctionRef) -> bool {
         match (self, other) {
-            // Compare addresses, because a C-locale variant has the same OID as its original.
+            // Compare addresses, not OIDs: the variant of a function for the `C` locale has the
+            // same OID as the original function.
             (FunctionRef::BuiltIn(left), FunctionRef::BuiltIn(right)) => {
                 std::ptr::eq(*left, *right)
             }
@@ -273,7 +276,8 @@ pub struct AggregateDef {
 }
 
 impl AggregateDef {
-    /// The body of a user-defined aggregate. Its state comes from [`FunctionDef::aggregate`].
+    /// The `AggregateDef` for a user-defined aggregate. It cannot create the aggregate's state,
+    /// which is created from [`FunctionDef::aggregate`] instead.
     pub fn user_defined(is_ordered_set: bool, skips_null: bool) -> &'static AggregateDef {
         const fn body(kind: char, skips_null: bool) -> AggregateDef {
             AggregateDef {
@@ -330,7 +334,8 @@ pub trait Accumulator: Send {
         None
     }
 
-    /// Merges the state of rows that follow the rows added so far.
+    /// Merges in the serialized state of another accumulator. That accumulator's rows count as
+    /// coming after the rows added to this one.
     fn merge(&mut self, _context: &dyn EvalContext, _state: &[Datum]) -> SqlResult<()> {
         Ok(())
     }

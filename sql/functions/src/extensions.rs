@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn extension_oid_ranges_match_signature_types() {
+    fn functions_and_operators_on_an_extension_type_belong_to_that_extension() {
         for function in tables::all_functions() {
             let of_arguments = function.arguments.iter().find_map(|argument| of_type(*argument));
             let from_type = of_arguments.or(of_type(function.result));

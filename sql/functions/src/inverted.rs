@@ -54,8 +54,8 @@ pub enum InvertedClass {
     Network,
     Hstore,
     Ltree,
-    /// An operator class that stores no entries and supports no operators, so its index is never
-    /// searched.
+    /// An operator class that stores no index entries and supports no operators. An index with this
+    /// class can be created, but is never searched.
     Opaque,
 }
 
@@ -171,7 +171,7 @@ impl InvertedClass {
         names.contains(&name)
     }
 
-    /// The entries of a value, sorted and without duplicates.
+    /// The entries that an inverted index stores for a value, sorted and without duplicates.
     pub fn entries(self, value: &Datum) -> SqlResult<Vec<Vec<u8>>> {
         let mut entries = match (self, value) {
             (_, Datum::Null) | (InvertedClass::Opaque, _) => Vec::new(),
@@ -199,7 +199,8 @@ impl InvertedClass {
         Ok(entries)
     }
 
-    /// The entry query for the condition `value operator argument`.
+    /// Translates the condition `indexed_value operator argument` into a search of the index
+    /// entries.
     pub fn query(self, operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
         match (self, argument) {
             // A NULL argument matches no row, because all supported operators are strict.
@@ -283,8 +284,8 @@ fn trigram_entry(letters: [char; 3]) -> Vec<u8> {
 }
 
 fn trigram_query(operator: &str, text: &str) -> EntryQuery {
-    // The lower case of `Σ` depends on whether it ends a word. A pattern does not determine that,
-    // so the index cannot narrow the scan.
+    // If the text contains `Σ`, match every row. The lower case of `Σ` depends on whether it ends a
+    // word, which a pattern does not determine.
     if text.contains('Σ') {
         return EntryQuery::All;
     }

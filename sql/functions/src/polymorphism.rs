@@ -71,9 +71,10 @@ fn pseudo_name(declared: Oid) -> &'static str {
     }
 }
 
-/// Binds the polymorphic types in `declared` to the `actual` types. `lenient` accepts a call whose
-/// polymorphic arguments are all unknown literals, because candidates are tested before literals
-/// get a type.
+/// Determines the concrete types that the polymorphic types in `declared` stand for, given the
+/// `actual` argument types. With `lenient`, a call is accepted even if all its polymorphic
+/// arguments are untyped literals, because overload candidates are tested before literals get a
+/// type.
 pub fn bind(
     types: &dyn TypeCatalog,
     actual: &[Oid],

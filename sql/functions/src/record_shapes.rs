@@ -2,11 +2,11 @@
 //!
 //! Such a row has type `record`. As in PostgreSQL, its type modifier is the number of a registered
 //! *shape*, which holds the field names. Where only an OID can be passed, the OID is
-//! [`FIRST_RECORD_SHAPE`] plus that number; it never leaves the process.
+//! [`FIRST_RECORD_SHAPE`] plus that number. Such an OID never leaves the process.
 //!
-//! Plans and values carry only the number, so a shape is owned by the sessions and jobs that
-//! registered it, and is removed when the last of them ends. Numbers are issued in rotation, so a
-//! number is not reused soon.
+//! Plans and values carry only the number, so they cannot keep a shape alive. Instead, a shape
+//! stays registered until all sessions and jobs that registered it have ended. Numbers are issued
+//! in rotation, so a number is not reused soon.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
@@ -14,13 +14,15 @@ use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWrite
 use types::oid::{FIRST_RECORD_SHAPE, RECORD};
 use types::{Oid, SqlType};
 
-/// The highest shape number whose OID fits in 32 bits.
+/// The highest number that an anonymous record's shape can have. The shape's OID is
+/// `FIRST_RECORD_SHAPE` plus that number, and must fit in 32 bits.
 const LAST_NUMBER: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
 
-/// Field names, and their types if these are known.
+/// The *shape* of an anonymous record: its field names and, if they are known, its field types.
 type Shape = Arc<(Vec<String>, Option<Vec<SqlType>>)>;
 
-/// An index of the registered shapes. Its references to the registrations are weak.
+/// The table of registered record shapes (the field names and types of anonymous records). It holds
+/// only weak references, so it does not keep a registration alive.
 #[derive(Default)]
 struct Shapes {
     numbers: HashMap<Shape, (i32, Weak<Registration>)>,
@@ -38,8 +40,9 @@ fn write() -> RwLockWriteGuard<'static, Shapes> {
     SHAPES.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps a shape in [`SHAPES`]. Dropping a registration takes the write lock of `SHAPES`, so it
-/// must not be dropped while that lock is held.
+/// Keeps the field names of an anonymous record type registered in [`SHAPES`]. Dropping a
+/// registration takes the write lock of `SHAPES`, so it must not be dropped while that lock is
+/// held.
 struct Registration {
     number: i32,
     shape: Shape,
@@ -49,8 +52,9 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut shapes = write();
         shapes.by_number.remove(&self.number);
-        // Remove the entry only if it is still ours: another session may have registered the same
-        // shape under a new number while this thread waited for the lock.
+        // Remove the shape's entry only if it still has this registration's number. Another session
+        // may have registered the same shape under a new number while this thread waited for the
+        // lock.
         if shapes.numbers.get(&self.shape).is_some_and(|(number, _)| *number == self.number) {
             shapes.numbers.remove(&self.shape);
         }
@@ -98,7 +102,7 @@ pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType
     intern(Arc::new((names, Some(types))))
 }
 
-/// The fields of a type returned by [`typed_row`].
+/// The field names and types of an anonymous record type that [`typed_row`] returned.
 pub fn fields(ty: SqlType) -> Option<Vec<(String, SqlType)>> {
     let shape = shape_of(identifier(ty))?;
     let types = shape.1.clone()?;
@@ -118,7 +122,9 @@ fn shape_of(type_oid: Oid) -> Option<Shape> {
     read().by_number.get(&number).cloned()
 }
 
-/// The OID of a type or, for a record with a registered shape, the OID of that shape.
+/// Returns an OID that identifies the type. For an anonymous record whose field names are
+/// registered, this is a special OID from which the names can be looked up. Otherwise it is the
+/// type's own OID.
 pub fn identifier(ty: SqlType) -> Oid {
     match ty.modifier {
         0.. if ty.oid == RECORD => FIRST_RECORD_SHAPE + ty.modifier as Oid,
@@ -126,7 +132,7 @@ pub fn identifier(ty: SqlType) -> Oid {
     }
 }
 
-/// The field names of a shape, by the OID from [`identifier`].
+/// The field names of an anonymous record type, given the OID that [`identifier`] returned for it.
 pub fn names(type_oid: Oid) -> Option<Vec<String>> {
     shape_of(type_oid).map(|shape| shape.0.clone())
 }
@@ -138,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_shapes_with_equal_names_share_a_type() {
+    fn anonymous_records_with_equal_field_names_share_a_type() {
         let list = || vec!["shape a".to_owned(), "shape b".to_owned()];
         let first = row_type(list());
         assert_eq!(first, row_type(list()));
@@ -148,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn record_shape_is_unregistered_when_the_last_session_using_it_ends() {
+    fn anonymous_record_type_is_unregistered_when_the_last_session_using_it_ends() {
         let list = || vec!["owned twice".to_owned()];
         let (first, second) = (Retained::default(), Retained::default());
         let ty = first.enter(|| row_type(list()));
@@ -161,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn record_shapes_keep_names_beyond_65536_shapes() {
+    fn more_than_65536_anonymous_record_types_keep_their_field_names() {
         let owner = Retained::default();
         let list = |number: usize| vec![format!("field {number}")];
         let types: Vec<SqlType> =

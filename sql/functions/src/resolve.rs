@@ -150,8 +150,9 @@ pub struct ResolvedFunction {
     /// The type to which each argument in `sources` must be coerced. It is never `oid::ANY`: an
     /// argument declared as "any" keeps its own type, and an untyped literal becomes text.
     pub argument_types: Vec<Oid>,
-    /// The arguments from this index on are packed into one array of this element type. `None` for
-    /// VARIADIC "any", which takes them separately.
+    /// For a variadic call: the index of the first argument that is packed into the variadic array,
+    /// and the array's element type. `None` for VARIADIC "any", which takes its arguments
+    /// separately.
     pub pack: Option<(usize, Oid)>,
     pub result: SqlType,
     /// The output columns, if the function returns several. Polymorphic types are replaced with the
@@ -329,12 +330,13 @@ fn plain_candidate(definition: &FunctionRef, call: &Call<'_>) -> Option<Candidat
     })
 }
 
-/// Adds a candidate, breaking ties with one that has the same argument types. Both stay if neither
-/// wins, which makes the call ambiguous.
+/// Adds an overload candidate to `found`. If another candidate has the same argument types, only
+/// the preferred one of the two is kept. If neither is preferred, both stay, which makes the call
+/// ambiguous.
 ///
-/// Among user-defined functions, the earlier schema wins, then the non-variadic signature. If a
-/// built-in function is involved, the non-variadic signature wins, then the one with fewer
-/// defaults.
+/// Between user-defined functions, the one in the earlier schema is preferred, then the
+/// non-variadic one. If a built-in function is involved, the non-variadic one is preferred, then
+/// the one that uses fewer defaults.
 fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candidate: Candidate) {
     let key = candidate.in_call_order();
     let Some(index) = found.iter().position(|other| other.in_call_order() == key) else {
@@ -401,7 +403,8 @@ fn finish(
         .iter()
         .zip(&given)
         .map(|(&declared, &given)| match declared {
-            // Only `pg_typeof` must see that a literal is `unknown` and not text.
+            // An untyped literal that is passed as `"any"` becomes `text`, except for `pg_typeof`,
+            // which must report it as `unknown`.
             oid::ANY if given == oid::UNKNOWN && definition.name == "pg_typeof" => given,
             oid::ANY if given == oid::UNKNOWN => oid::TEXT,
             oid::ANY => given,

@@ -23,7 +23,8 @@ pub(crate) struct UserDefinedAccumulator {
     result: Oid,
     /// The transition state. It is `None` until the first call of `add` or `result`.
     state: Option<Datum>,
-    /// The initial state is NULL, and no row has replaced it yet.
+    /// Whether the aggregate's initial state is NULL and has not yet been replaced by the value of
+    /// the first row.
     awaits_first_row: bool,
     direct: Vec<Datum>,
 }

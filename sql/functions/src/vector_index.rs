@@ -62,8 +62,9 @@ impl VectorClass {
         }
     }
 
-    /// The metric for clustering rows into lists. The inner product does not measure similarity,
-    /// but vectors that are close in Euclidean distance have similar inner products with any query.
+    /// The distance by which the index clusters rows into lists. An inner product index uses
+    /// Euclidean distance: the inner product does not measure similarity, but vectors that are
+    /// close in Euclidean distance have similar inner products with any query vector.
     pub fn clustering_class(self) -> VectorClass {
         match self {
             VectorClass::InnerProduct => VectorClass::Euclidean,
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vector_class_distance_orders_near_before_far() {
+    fn vector_index_distances_rank_a_near_vector_before_a_far_one() {
         let classes = ["vector_l2_ops", "vector_ip_ops", "vector_cosine_ops", "vector_l1_ops"];
         for class in classes.map(|name| VectorClass::named(name).expect("a class")) {
             let prepared =

@@ -111,8 +111,8 @@ pub trait CatalogView {
         None
     }
 
-    /// The number of rows known to have been added since ANALYZE counted `analyzed`. Unlike other
-    /// results, it may change during planning.
+    /// The number of rows known to have been added to the relation since ANALYZE counted `analyzed`
+    /// rows. Unlike the results of the other methods, this may change while a statement is planned.
     fn added_rows(&self, _relation: Oid, _analyzed: f64) -> f64 {
         0.0
     }
@@ -138,7 +138,7 @@ pub trait CatalogView {
 #[derive(Clone, Debug, Default)]
 pub struct Statistics {
     pub rows: f64,
-    /// The total size of the rows, from which the page count is estimated.
+    /// The total size of the table's rows. The planner estimates the page count from it.
     pub size_bytes: f64,
     pub columns: Vec<ColumnStatistics>,
     /// Extended statistics, defined by CREATE STATISTICS.

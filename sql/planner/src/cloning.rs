@@ -1,5 +1,6 @@
-//! `Clone` for the recursive trees. Unlike derived implementations these check the statement's
-//! limits: a copy can be deep, and nested rewrites that each copy their operand grow exponentially.
+//! `Clone` for the planner's recursive trees. Unlike derived implementations, these check the
+//! statement's resource limits. That is needed because a tree can be deep, and because nested
+//! rewrites that each copy their operand make it grow exponentially.
 
 use crate::expression::Expr;
 use crate::logical::Logical;

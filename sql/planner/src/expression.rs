@@ -11,7 +11,8 @@ use types::{Datum, Oid, SqlType};
 
 use crate::plan::Plan;
 
-/// A slot for values that flow from an outer row into an inner plan.
+/// The number of an *execution parameter*: a slot through which a value of an outer row is passed
+/// to a subquery or to the right side of a join.
 pub type ExecParameter = usize;
 
 /// A typed expression.
@@ -117,8 +118,9 @@ pub enum Expr {
         pairs: Vec<(Expr, Expr)>,
     },
     SubPlan(Box<SubPlan>),
-    /// Evaluates `value` once into an execution parameter that `body` reads (the operand of CASE,
-    /// of BETWEEN SYMMETRIC).
+    /// Evaluates `value` once, stores it in the execution parameter `slot`, and then evaluates
+    /// `body`, which reads that slot. It is used for the operand of CASE and of BETWEEN SYMMETRIC,
+    /// for example.
     Let {
         slot: ExecParameter,
         value: Box<Expr>,
@@ -169,7 +171,8 @@ pub enum AssignmentTarget {
 #[derive(Clone)]
 pub struct Call {
     pub function: FunctionRef,
-    /// One per declared argument. Variadic arguments are already collected into an array.
+    /// The arguments, one for each declared parameter. Variadic arguments are already collected
+    /// into an array.
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
     pub ty: SqlType,
@@ -214,8 +217,9 @@ pub enum RowOperator {
 pub struct SubPlan {
     pub kind: SubPlanKind,
     pub plan: Arc<Plan>,
-    /// The subquery's execution parameters, evaluated over the outer row. Without any, it runs once
-    /// per statement and its result is cached.
+    /// The values that the subquery receives from the outer query: each is a parameter slot and an
+    /// expression over the outer row. If the list is empty, the subquery runs once per statement
+    /// and its result is cached.
     pub parameters: Vec<(ExecParameter, Expr)>,
     pub ty: SqlType,
 }

@@ -1,11 +1,12 @@
-//! Type families: the one definition of equality and order that indexes, partitions, joins and
-//! proofs rely on.
+//! Type families: sets of types whose values compare without conversion, such as all integer types.
+//! They give the definition of equality and order that indexes, partitions, joins and the predicate
+//! prover rely on.
 //!
 //! Within a family, the built-in comparison operators agree with [`Family::compare`], equality is
-//! transitive, and equal values hash alike. None of this holds across families: `'a'` and `'a '`
-//! are different `varchar` values that equal one `char(n)`, and two timestamps around a daylight
-//! saving gap equal one `timestamptz`. So a rewrite either stays within a family, or first converts
-//! one operand as the operator would, with [`converted`].
+//! transitive, and equal values hash alike. None of this holds across families. For example, `'a'`
+//! and `'a '` are different `varchar` values that equal the same `char(n)`, and two timestamps
+//! around a daylight saving gap equal the same `timestamptz`. So a rewrite must either stay within
+//! a family, or first convert one operand as the operator would, with [`converted`].
 
 use std::cmp::Ordering;
 
@@ -27,7 +28,7 @@ pub enum Family {
     Text,
     /// `char(n)` strings, whose trailing blanks are ignored in comparisons.
     Padded,
-    /// Any other type is a family of its own.
+    /// A type that is in none of the families above, and so forms a family by itself.
     Single(Oid),
 }
 
@@ -51,16 +52,17 @@ impl Family {
         }
     }
 
-    /// The type family in which a comparison operator compares its operands. Returns `None` if the
-    /// operator is user-defined or its operand types are in different families.
+    /// The type family (a set of types that compare without conversion) of a comparison operator's
+    /// operands. Returns `None` if the operator is user-defined or its operand types are in
+    /// different families.
     pub fn of_operator(function: &FunctionDef) -> Option<Family> {
         let &[left, right] = &*function.arguments else { return None };
         let family = Family::of(left);
         (function.oid < oid::FIRST_USER_OID && family == Family::of(right)).then_some(family)
     }
 
-    /// If the term is a call of a comparison operator, returns the type family in which it
-    /// compares; see [`Family::of_operator`].
+    /// If the condition is a call of a comparison operator, returns the family of types that the
+    /// operator compares; see [`Family::of_operator`].
     pub fn of_comparison(term: &Expr) -> Option<Family> {
         let Expr::Call(call) = term else { return None };
         Family::of_operator(&call.function)
@@ -75,10 +77,10 @@ impl Family {
     }
 }
 
-/// Whether a cast leaves the value, its equality and its order as they are.
+/// Whether a cast changes neither the value nor how it compares with other values.
 ///
-/// Only `char(n)` itself ignores trailing blanks in sorts, hash tables and index keys; a domain
-/// over it does not.
+/// A cast between `char(n)` and a domain over it does change comparisons: sorts, hash tables and
+/// index keys ignore trailing blanks only for `char(n)` itself.
 pub fn keeps_comparisons(cast: &Cast) -> bool {
     let is_padded = |ty: SqlType| Family::of(ty.oid) == Family::Padded;
     matches!(cast.path, CastPath::Relabel { .. })
@@ -129,8 +131,8 @@ pub fn equality(ty: Oid) -> Option<&'static FunctionDef> {
     tables::function(operators.iter().find(|one| one.left == ty && one.right == ty)?.function)
 }
 
-/// Whether the value may be a row. `IS NULL` then tests its fields, which indexes and partitions do
-/// not.
+/// Whether the value may be of a composite type. `IS NULL` on such a value tests its fields, so it
+/// cannot be used for an index search or for partition pruning.
 pub fn is_composite(types: &dyn TypeCatalog, value: &Expr) -> bool {
     let ty = base_type(types, type_of(value).oid);
     ty == oid::RECORD || types.facts(ty).is_none_or(|facts| facts.kind == TypeKind::Composite)

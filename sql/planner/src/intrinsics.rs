@@ -14,7 +14,8 @@ use crate::walk::type_of;
 /// arguments are that value, whether each row must exist, and the ids of the tables to search. The
 /// executor implements it.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
-/// Returns its argument, so that any expression can appear in FROM.
+/// A function that returns its argument. Wrapping an expression in it lets the expression appear in
+/// FROM as a function call.
 pub(crate) static IDENTITY: FunctionDef =
     define("value", FunctionBody::Scalar(|_, arguments| Ok(arguments[0].clone())));
 /// Returns its first argument, a record, or fails if the record does not match the column
@@ -46,7 +47,8 @@ pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
         Ok(local_bound(session, arguments).map_or(Datum::Null, Datum::Timestamp))
     }),
 );
-/// As [`TIMESTAMP_BOUND`], but bounds `date` values, for a `timestamp` or `timestamptz` argument.
+/// Like [`TIMESTAMP_BOUND`], but returns a `date`: a bound on the dates that compare with a
+/// `timestamp` or `timestamptz` argument.
 pub(crate) static DATE_BOUND: FunctionDef = define(
     "date_bound",
     FunctionBody::Scalar(|session, arguments| {
@@ -82,16 +84,17 @@ pub(crate) fn extreme_element(array: &Datum, ty: Oid, greatest: bool) -> Datum {
     found.cloned().unwrap_or(Datum::Null)
 }
 
-/// The version stamp of the rows that the session's transaction writes.
+/// The `xmin` value of the rows that the session's transaction writes. It is derived from the
+/// transaction's start time and the backend's process id.
 pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {
     let identity =
         (i128::from(session.transaction_time()) << 32) ^ i128::from(session.backend_pid());
     stamp_of(&identity.to_le_bytes())
 }
 
-/// Hashes bytes to a version stamp for `xmin`. A stamp fits in `integer`, because clients compare
-/// `xmin` with that type. It is never 0, 1 or 2, which PostgreSQL reserves as special transaction
-/// ids.
+/// Hashes bytes to a value for the `xmin` system column. The result fits in `integer`, because
+/// clients compare `xmin` with that type. It is never 0, 1 or 2, which PostgreSQL reserves as
+/// special transaction ids.
 pub fn stamp_of(bytes: &[u8]) -> u32 {
     ((types::tid::stable_hash(bytes) >> 33) as u32).max(3)
 }
@@ -141,9 +144,10 @@ fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         .map(Datum::TimestampTz)
 }
 
-/// Converts a `timestamptz` to a lower or upper bound in local time. Around a change of the time
-/// zone's offset, local times are not in the order of their instants, so the bound uses the least
-/// or the greatest offset of the surrounding days.
+/// Converts a `timestamptz` to a local time that can serve as a lower or upper bound for
+/// `timestamp` values. Around a change of the time zone's UTC offset, the order of local times
+/// differs from the order of their instants. So the conversion uses the smallest or the largest
+/// offset of the surrounding days.
 fn local_bound(session: &dyn EvalContext, arguments: &[Datum]) -> Option<i64> {
     let instant = match arguments[0] {
         Datum::TimestampTz(instant) if instant != i64::MIN && instant != i64::MAX => instant,

@@ -45,23 +45,23 @@ pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, explain};
 pub struct PlanOptions<'a> {
     /// The declared types of the parameters `$1` …; 0 means that the type is to be inferred.
     pub parameter_types: &'a [Oid],
-    /// The statement populates a materialized view, which other statements may not modify.
+    /// Whether the statement fills a materialized view. Only such a statement may write to one.
     pub fills: bool,
     /// The statement is internal and bypasses row-level security.
     pub ignores_policies: bool,
-    /// The statement was generated from a bound definition, whose names were checked when it was
-    /// stored.
+    /// Whether the statement was generated from a definition in the catalog. Privileges on the
+    /// schemas that it names were checked when the definition was stored.
     pub is_stored: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
-    /// If a name matches both a variable and a column, it refers to the variable.
+    /// Whether a name that matches both a function's variable and a column refers to the variable.
     pub prefers_variables: bool,
     /// The statement takes no parameters: `$n` is an error instead of declaring one.
     pub without_parameters: bool,
     /// The query belongs to a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
-    /// The values of `$1` … when a custom plan is requested. The plan is then valid only for these
-    /// values.
+    /// The values of the parameters `$1`, `$2` and so on, if a custom plan is requested. The plan
+    /// is then valid only for these values.
     pub parameter_values: &'a [Datum],
 }
 

@@ -33,7 +33,8 @@ pub const SYSTEM_COLUMNS: [(&str, Oid, ScanColumn); 4] = [
     ("xmax", types::oid::XID, ScanColumn::Xmax),
 ];
 
-/// The system columns of a row that begins at column `first` and has `width` columns of its own.
+/// The ids of the system columns of a table row. The row's first column has the id `first`, and the
+/// table has `width` ordinary columns.
 pub fn system_columns(first: ColumnId, width: usize) -> std::ops::Range<ColumnId> {
     first + width..first + width + SYSTEM_COLUMNS.len()
 }
@@ -55,10 +56,11 @@ pub struct ColumnFacts {
 /// dependencies.
 #[derive(Default)]
 pub struct Columns {
-    /// Tables whose `ctid` the statement names.
+    /// The tables whose `ctid` column the statement refers to.
     pub addressed_tables: Vec<Oid>,
-    /// The marker columns that no whole-row reference has used so far. A marker column tells
-    /// whether an outer join found a match.
+    /// The marker columns that no whole-row reference has used so far. A marker column is added to
+    /// the nullable side of an outer join, and tells such a reference whether the join found a
+    /// match.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
@@ -67,9 +69,10 @@ pub struct Columns {
     pub relations: Vec<RelationUse>,
     /// The user-defined functions that the statement calls.
     pub routines: Vec<types::Oid>,
-    /// The number of working table ids allocated to recursive queries.
+    /// The number of working tables allocated so far. Each recursive query has one.
     pub working_tables: usize,
-    /// For each working table, the number of references to it in its recursive term.
+    /// For the working table of each recursive query, how many times the query's recursive term
+    /// refers to it.
     pub working_uses: Vec<usize>,
     /// For each working table of a recursive query, the hidden SEARCH and CYCLE columns of the scan
     /// that reads it. A working table has only one such scan.
@@ -80,7 +83,7 @@ pub struct Columns {
 pub struct Subquery {
     pub input: Logical,
     pub columns: Vec<ColumnId>,
-    /// Only the first row is needed (EXISTS).
+    /// Whether only the subquery's first row is needed, as for EXISTS.
     pub first_row_only: bool,
 }
 
@@ -174,10 +177,12 @@ pub struct Output {
 pub struct Table {
     pub relation: Arc<Relation>,
     pub alias: String,
-    /// The id of the first column. The system columns follow the table's own.
+    /// The id of the table's first column. Its other columns have the following ids, and the system
+    /// columns come last.
     pub first: ColumnId,
     pub filter: Vec<Expr>,
-    /// The filter enforces row-level security, so only leakproof conditions may be added to it.
+    /// Whether the scan's filter enforces row-level security. If so, only leakproof conditions may
+    /// be added to it.
     pub guarded: bool,
 }
 
@@ -298,7 +303,8 @@ pub struct Limit {
 pub struct SetOperation {
     pub kind: SetKind,
     pub all: bool,
-    /// Two inputs, or more for UNION ALL, each with its output columns.
+    /// The inputs, each with its output columns. There are two, except that UNION ALL may have
+    /// more.
     pub inputs: Vec<(Logical, Vec<ColumnId>)>,
     pub columns: Vec<ColumnId>,
     /// Set if this operation is the UNION ALL of a partitioned table's partitions.
@@ -309,8 +315,8 @@ pub struct SetOperation {
 #[derive(Clone)]
 pub struct PartitionedTable {
     pub alias: String,
-    /// The table is the target of a modification. EXPLAIN then reserves the plain alias for the
-    /// parent table.
+    /// Whether the statement modifies this table. EXPLAIN then uses the table's alias only for the
+    /// parent, and adds a suffix such as `_1` for a partition.
     pub is_target: bool,
     pub levels: Vec<Level>,
     /// For each scanned partition, its path from the root of the partition tree. Each step is an
@@ -502,7 +508,8 @@ impl Bound {
         }
     }
 
-    /// The statement's expressions outside of its input.
+    /// The statement's expressions that are not part of its input tree, such as RETURNING and the
+    /// checks on written rows.
     pub fn expressions(&self) -> Vec<&Expr> {
         let mut all: Vec<&Expr> = Vec::new();
         let (returning, views, policies): (_, &[Check], &[PolicyCheck]) = match self {
@@ -549,7 +556,8 @@ impl Bound {
     }
 }
 
-/// A RETURNING list. Its expressions refer to the old, new and input columns of the statement.
+/// A bound RETURNING list. Its expressions may refer to the target row before and after the write,
+/// and to the columns of the statement's input.
 pub struct BoundReturning {
     pub expressions: Vec<Expr>,
     pub outputs: Vec<Output>,
@@ -560,9 +568,9 @@ pub struct BoundInsert {
     pub input: Logical,
     /// The plan columns that hold the values to insert, one for each column of the table.
     pub columns: Vec<ColumnId>,
-    /// The id of the first column of the row in the table: the row that RETURNING reads, and the
-    /// existing row in ON CONFLICT. The next field, `proposed`, is the id of the first column of
-    /// the EXCLUDED row.
+    /// The id of the first column of the row as it is stored in the table. RETURNING reads this
+    /// row, and in ON CONFLICT it is the existing row. The next field, `proposed`, is the id of the
+    /// first column of the EXCLUDED row.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,
@@ -576,7 +584,8 @@ pub struct BoundInsert {
 pub struct BoundUpdate {
     pub target: Target,
     pub input: Logical,
-    /// First column of the old row; the row key follows it.
+    /// The id of the first column of the row before the update. The row's storage key (`ctid`)
+    /// follows its last column.
     pub old: ColumnId,
     /// The id of the first column of the updated row. Only RETURNING and the checks on the new row
     /// refer to these columns.
@@ -585,7 +594,8 @@ pub struct BoundUpdate {
     pub returning: Option<BoundReturning>,
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// The positions of the delta columns, if the update only increments those.
+    /// If the UPDATE does nothing but increment `merge = delta` columns, the positions of these
+    /// columns.
     pub delta_columns: Vec<usize>,
 }
 
@@ -604,8 +614,8 @@ pub struct BoundMerge {
     /// The column that RETURNING's merge_action() reads.
     pub action: ColumnId,
     pub actions: Vec<(MergeMatch, Option<Expr>, BoundMergeAction)>,
-    /// The row-level security checks. Their conditions refer to the `new` columns, which stand for
-    /// whichever row a check applies to.
+    /// The row-level security checks. Their conditions use the column ids of the `new` row; at run
+    /// time, these columns hold whichever row is being checked.
     pub policy_checks: Vec<PolicyCheck>,
     pub returning: Option<BoundReturning>,
 }

@@ -16,8 +16,9 @@ pub struct Lookahead {
     pub has_peers: bool,
 }
 
-/// How many following rows the window function calls need, taken together. Returns `None` if any
-/// call needs the whole partition, or must not be evaluated twice.
+/// How many rows after the current row must be read before all these window function calls can be
+/// computed. Returns `None` if any call needs the whole partition, or has an argument that must not
+/// be evaluated twice, such as a volatile one.
 pub fn lookahead<'c>(calls: impl IntoIterator<Item = &'c WindowCall>) -> Option<Lookahead> {
     calls.into_iter().try_fold(Lookahead::default(), |all, call| {
         let own = of_call(call)?;
@@ -43,9 +44,9 @@ fn of_call(call: &WindowCall) -> Option<Lookahead> {
         _ => return None,
     };
     let rows = usize::try_from(forward).unwrap_or(0);
-    // Near the end of a partly read partition, `lead` evaluates its default argument for rows whose
-    // following rows exist but have not been read yet. That is harmless only if the default is a
-    // constant or a column.
+    // When only part of a window partition has been read, `lead` evaluates its default argument for
+    // the last rows read, although their following rows exist. That is harmless only if the default
+    // is a constant or a column.
     let is_plain = |value: &Expr| matches!(value, Expr::Constant { .. } | Expr::Column { .. });
     (rows == 0 || !call.ignore_nulls && call.arguments.get(2).is_none_or(is_plain))
         .then_some(Lookahead { rows, has_peers: false })

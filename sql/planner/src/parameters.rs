@@ -15,9 +15,8 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// Cost thresholds above which a scan that filters by a parameter is expensive enough that planning
-/// again for each parameter value is cheap by comparison. One is for full scans, the other for
-/// range scans.
+/// If a scan filters by a parameter and costs more than this, planning again for each parameter
+/// value is cheap by comparison. The first threshold is for full scans, the second for range scans.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value is unusually common if it matches `COMMON_FACTOR` times the average number of rows, and
@@ -25,8 +24,8 @@ const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 const COMMON_FACTOR: f64 = 4.0;
 const COMMON_ROWS: f64 = 100.0;
 
-/// Replaces parameters by constants. Parameters outside the statement's query trees remain, since
-/// they cannot affect the plan.
+/// Replaces the statement's parameters with constants that have the given values. Parameters
+/// outside the statement's query trees are not replaced, since they cannot affect the plan.
 pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datum]) {
     let mut constant = |part: &Expr| match part {
         Expr::Parameter { number, ty } if !matches!(ty.oid, 0 | oid::UNKNOWN) => {
@@ -45,13 +44,15 @@ pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datu
 /// How likely it is that the best plan depends on the parameter values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sensitivity {
-    /// The parameters are only stored, returned or looked up in an index.
+    /// The values are unlikely to affect the plan: the parameters are only stored, returned or
+    /// looked up in an index.
     #[default]
     None,
-    /// A parameter bounds a range, filters or limits rows, or determines their order.
+    /// The values may affect the plan: a parameter bounds a range, filters or limits rows, or
+    /// determines their order.
     Possible,
-    /// The generic plan reads many rows only to filter them by a parameter, or expects far too few
-    /// rows for this value.
+    /// The values probably affect the plan: the generic plan reads many rows only to filter them by
+    /// a parameter, or it expects far too few rows for the given parameter value.
     High,
 }
 
@@ -59,8 +60,8 @@ pub enum Sensitivity {
 #[derive(Default)]
 pub struct Dependence {
     sensitivity: Sensitivity,
-    /// Parameters used as index keys, each paired with a value that is unusually common in that
-    /// column.
+    /// The parameters by which the plan searches an index, each paired with a value that is
+    /// unusually common in the searched column.
     common_values: Vec<(usize, Datum)>,
 }
 
@@ -186,8 +187,8 @@ fn first_parameter(expr: &Expr) -> Option<usize> {
     found
 }
 
-/// Visits the plan nodes of a statement and its subqueries. With each node, `visit` gets those of
-/// its expressions whose values could change the planner's choices.
+/// Visits the plan nodes of a statement and its subqueries. `visit` receives each node, and the
+/// node's expressions whose values could change the planner's choices.
 fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
     for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
         visit_node(plan, visit);
@@ -217,8 +218,8 @@ fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
 struct Parts<'p> {
     inputs: Vec<&'p Plan>,
     deciding: Vec<&'p Expr>,
-    /// Expressions whose values do not affect the plan, but that commonly contain subqueries to
-    /// visit.
+    /// The node's expressions whose values do not affect the choice of plan. They are collected
+    /// because they may contain subqueries that must be visited.
     others: Vec<&'p Expr>,
 }
 

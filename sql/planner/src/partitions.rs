@@ -1,5 +1,5 @@
-//! Partition pruning: at planning time by constants, and again at run time by the values of
-//! parameters.
+//! Partition pruning. It runs at planning time with the constants in the conditions, and again at
+//! run time with the values of the parameters.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub enum Term {
         /// `any` is set, it is an array of alternatives. `None` for a NULL test.
         value: Option<Expr>,
         any: bool,
-        /// The length of a `char(n)` key.
+        /// If the partition key has type `char(n)`, the length `n` to which its values are padded.
         padded_to: Option<usize>,
     },
     /// A disjunction: at least one of the inner lists holds, and each list is a conjunction of
@@ -69,7 +69,8 @@ fn is_free(value: &Expr) -> bool {
         && !walk::is_volatile(value)
 }
 
-/// The partition keys of all levels, to be matched with conditions over the root's columns.
+/// The partition keys of every level of a partition tree. They are matched against conditions on
+/// the root table's columns.
 struct Keys<'a> {
     types: &'a dyn TypeCatalog,
     levels: &'a [Level],
@@ -148,8 +149,9 @@ impl Keys<'_> {
         }
     }
 
-    /// Builds one pruning term for each partition key that is the expression `operand`. The
-    /// compared value (with `any`, each of its elements) must be in the operand's type family.
+    /// Builds the pruning restrictions for a comparison of `operand` with `value`: one for each
+    /// partition key that is the same expression as `operand`. If `any` is set, `value` is an array
+    /// of alternatives. The compared values must be in the operand's type family.
     fn terms_on(
         &self,
         operand: &Expr,
@@ -167,10 +169,10 @@ impl Keys<'_> {
                 let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
-                // Rows are routed to partitions by their key including trailing blanks. If the key
-                // has no fixed length, or is a hashed array of `char(n)`, keys that compare equal
-                // may be padded differently and can be in any partition. No partition can be pruned
-                // then.
+                // Rows are routed to partitions by the bytes of their key, including trailing
+                // blanks, which comparisons ignore. So equal keys can be in different partitions if
+                // the key is a `char` without a fixed length, or an array of `char(n)` under hash
+                // partitioning. No partition can be pruned then.
                 let is_scattered = is_padded && padded_to.is_none()
                     || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
                 if value.is_some() && is_scattered {
@@ -191,10 +193,11 @@ fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
     arms.map(Term::Either).into_iter().collect()
 }
 
-/// Converts a restriction on a `char(n)` key to one on the padded bytes of the key, which every
-/// matching row satisfies. Rows are routed to partitions by those bytes, whereas comparisons ignore
-/// the padding. The two orders differ for characters that sort before the blank, so an upper bound
-/// with such a character gives `None`.
+/// Rewrites a restriction on a `char(n)` partition key so that it applies to the key's padded
+/// bytes. Every matching row still satisfies the result. This is needed because rows are routed to
+/// partitions by those bytes, whereas comparisons ignore the padding. The two orders differ for
+/// characters that sort before the blank, so an upper bound that contains such a character gives
+/// `None`.
 fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
     for value in &mut restriction.values {
         let Datum::Text(text) = &*value else { continue };

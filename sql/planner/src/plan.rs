@@ -86,14 +86,15 @@ pub enum Operator {
     TopN {
         input: Box<Plan>,
         keys: Vec<SortKey>,
-        /// The number of leading keys by which the input is already ordered. Reading stops after
-        /// the presorted group that contains the last wanted row.
+        /// The number of leading sort keys by which the input is already ordered. Rows that are
+        /// equal in these keys form a group, and reading stops after the group that contains the
+        /// last wanted row.
         presorted: usize,
         limit: Expr,
         offset: Option<Expr>,
         with_ties: bool,
     },
-    /// `with_ties` holds the sort keys of WITH TIES.
+    /// LIMIT and OFFSET. For WITH TIES, `with_ties` holds the sort keys.
     Limit {
         input: Box<Plan>,
         limit: Option<Expr>,
@@ -140,13 +141,15 @@ pub enum Operator {
         /// order.
         order: Vec<SortKey>,
     },
-    /// WITH RECURSIVE: `step` reads the working table by [`Operator::WorkingTable`] of the same id.
+    /// WITH RECURSIVE. `start` is the non-recursive term. `step` is the recursive term, which reads
+    /// the previous iteration's rows through the [`Operator::WorkingTable`] that has the same `id`.
     Recursive {
         id: usize,
         start: Box<Plan>,
         step: Box<Plan>,
         distinct: bool,
-        /// WITH queries that read the working table: each iteration computes them again.
+        /// The ids of the WITH queries that read the recursive query's working table. They are
+        /// computed again in each iteration.
         dependent_ctes: Vec<usize>,
     },
     WorkingTable {
@@ -166,8 +169,8 @@ pub enum Operator {
     LockRows {
         input: Box<Plan>,
         tables: Vec<LockTarget>,
-        /// The parent may stop reading early, for example under LIMIT, so rows are locked one at a
-        /// time.
+        /// Whether the parent node may stop reading early, for example under LIMIT. Rows are then
+        /// locked one at a time.
         is_limited: bool,
     },
     Insert(Box<Insert>),
@@ -193,9 +196,9 @@ pub struct Statement {
     /// Whether the statement does only small, bounded work, such as point lookups or a short VALUES
     /// list. It may then run directly on the task that serves the connection.
     pub is_trivial: bool,
-    /// Whether the statement never blocks and calls no user-defined function. Like a trivial
-    /// statement, it may run directly on the task that serves the connection, but only as long as
-    /// it finishes quickly.
+    /// Whether the statement never blocks and calls no user-defined function. Such a statement may
+    /// run directly on the task that serves the connection, like one with `is_trivial`, but only as
+    /// long as it finishes quickly.
     pub is_self_contained: bool,
 }
 
@@ -242,13 +245,13 @@ pub struct Scan {
     pub relation: Arc<Relation>,
     /// The table's alias, if it differs from its name. Only EXPLAIN uses it.
     pub alias: Option<String>,
-    /// Position in `relation.indexes`; `None` reads the rows in storage order (which is the primary
-    /// key's order, if there is one).
+    /// The position in `relation.indexes` of the index to scan. If `None`, the scan reads the table
+    /// in storage order, which is the order of the primary key if there is one.
     pub index: Option<usize>,
     /// The index entry has all needed columns, so the row is not fetched.
     pub index_only: bool,
-    /// The ranges of the chosen index (or of the primary key), read one after the other. Without
-    /// any, the scan is full.
+    /// The ranges of the chosen index (or of the primary key) to read, one after the other. If the
+    /// list is empty, the scan reads all rows.
     pub ranges: Vec<IndexRange>,
     pub direction: protocol::storage::Direction,
     /// The output columns.
@@ -266,8 +269,8 @@ pub struct Scan {
     pub nearest: Option<Box<Nearest>>,
 }
 
-/// An approximate nearest-neighbor search. It yields unordered candidates until there are enough
-/// for the limit.
+/// An approximate nearest-neighbor search in a vector index. It yields candidate rows, in no
+/// particular order, until there are enough for the query's LIMIT.
 #[derive(Clone)]
 pub struct Nearest {
     /// The position of the vector among the scan's columns.
@@ -285,15 +288,17 @@ pub struct Nearest {
 /// The minimum number of lists (clusters of nearby vectors) that a search of a vector index reads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effort {
-    /// Read a fixed number of lists, set by `ivfflat.probes`.
+    /// Search this many of the vector index's lists (clusters of nearby vectors). The number comes
+    /// from `ivfflat.probes`.
     Lists(u32),
-    /// Read this factor times the square root of the number of lists. The factor is
-    /// `hnsw.ef_search` / 40.
+    /// Read `factor * sqrt(n)` of the index's `n` lists (clusters of nearby vectors). The field is
+    /// `factor`, which is `hnsw.ef_search` / 40.
     Root(f64),
 }
 
 impl Effort {
-    /// The number of lists to read out of `count`; at least one.
+    /// How many of a vector index's `count` lists (clusters of nearby vectors) a search reads. The
+    /// result is at least one.
     pub fn lists(self, count: usize) -> usize {
         let wanted = match self {
             Effort::Lists(wanted) => wanted as usize,
@@ -343,7 +348,8 @@ pub enum BitmapSource {
 }
 
 impl BitmapSource {
-    /// The position, in the table's index list, of the first index that this source reads.
+    /// The position, among the table's indexes, of the first index that this part of a bitmap scan
+    /// searches.
     pub fn first_index(&self) -> Option<usize> {
         match self {
             BitmapSource::Index { index, .. } | BitmapSource::Ranges { index, .. } => Some(*index),
@@ -432,7 +438,7 @@ pub struct SetCall {
     pub function: functions::FunctionRef,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
-    /// Output columns' types, after expanding records.
+    /// The types of the output columns. A record result counts as one column for each field.
     pub columns: Vec<SqlType>,
 }
 
@@ -449,8 +455,9 @@ pub struct AggregateNode {
     /// Whether the executor appends a column with the bit mask that identifies each row's grouping
     /// set, for `GROUPING()`.
     pub with_grouping_mask: bool,
-    /// An error caused by a group's values does not fail the statement. That group's aggregates are
-    /// NULL, and an extra boolean column at the end marks it.
+    /// If set, an error caused by one group's values does not fail the statement. That group's
+    /// aggregates are NULL instead, and an extra boolean column at the end of the row marks the
+    /// group as failed.
     pub marks_failed_groups: bool,
 }
 
@@ -460,9 +467,9 @@ pub enum JoinKind {
     Left,
     Right,
     Full,
-    /// Left rows with a match; yields left columns only.
+    /// A semi-join: yields the left rows that have a match, with only the left columns.
     Semi,
-    /// Left rows without a match; yields left columns only.
+    /// An anti-join: yields the left rows that have no match, with only the left columns.
     Anti,
     /// The anti-join for NOT IN. It differs from `Anti` in that a NULL on either side makes the
     /// comparison unknown, which also rejects the left row.
@@ -474,8 +481,9 @@ pub struct NestedLoop {
     pub left: Plan,
     pub right: Plan,
     pub kind: JoinKind,
-    /// The execution parameters of the right side, each with an expression over the left row. They
-    /// are set before each rescan of the right side, for LATERAL references and index lookups.
+    /// The values that the join passes from its left side to its right side, for LATERAL references
+    /// and index lookups. Each is a parameter slot and an expression over the left row. The slots
+    /// are set before each rescan of the right side.
     pub parameters: Vec<(ExecParameter, Expr)>,
     /// The join condition, evaluated over the left row followed by the right row.
     pub condition: Option<Expr>,
@@ -516,8 +524,8 @@ pub struct IndexJoin {
     /// The index scan that runs for each left row. Its range bounds are expressions over the left
     /// row, and its filter is an expression over its own columns.
     pub scan: Scan,
-    /// The join condition that the scan does not cover, evaluated over the left row followed by the
-    /// scan's columns.
+    /// The part of the join condition that the index search does not enforce. It is evaluated over
+    /// the left row followed by the scan's columns.
     pub condition: Option<Expr>,
 }
 
@@ -554,7 +562,7 @@ pub struct Target {
     /// The defaults for ON DELETE or ON UPDATE SET DEFAULT: position in the row, and expression.
     pub defaults: Vec<(usize, Expr)>,
     pub exclusions: Vec<Exclusion>,
-    /// The routing of rows, if the table is partitioned.
+    /// If the table is partitioned, the information needed to route each row to its partition.
     pub partitions: Option<Arc<Partitions>>,
     /// For a partition: its partition constraint in its parent and in each further ancestor.
     pub bounds: Vec<PartitionBound>,
@@ -575,8 +583,8 @@ pub struct Exclusion {
     pub keys: TargetIndex,
     /// The number of leading index columns that are compared by `=`.
     pub equal: usize,
-    /// Whether exactly one index column follows those compared by `=`, and that column is ascending
-    /// and holds ranges that must not overlap.
+    /// Whether the index consists of the columns that the constraint compares with `=`, followed by
+    /// exactly one ascending column whose ranges must not overlap.
     pub is_ordered: bool,
     /// Tests whether two rows conflict. It is evaluated over the index columns of one row followed
     /// by those of the other. `None` if any two rows with equal leading columns conflict.
@@ -634,7 +642,8 @@ pub struct PolicyCheck {
 /// The row that a policy check applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRow {
-    /// The row that INSERT proposes, even if a conflicting row is updated instead.
+    /// The row that INSERT proposes. It is checked even if ON CONFLICT updates an existing row
+    /// instead.
     Inserted,
     /// The new version of an updated row.
     Updated,
@@ -666,7 +675,8 @@ pub struct OutgoingKey {
     pub columns: Vec<usize>,
 }
 
-/// A foreign key that references the target, for its referential actions.
+/// A foreign key that references the table being written. It is needed for the key's ON DELETE and
+/// ON UPDATE actions.
 #[derive(Clone)]
 pub struct IncomingKey {
     pub constraint: Constraint,
@@ -685,8 +695,8 @@ pub struct IncomingKey {
 #[derive(Clone)]
 pub struct Insert {
     pub target: Target,
-    /// Yields exactly the table's full rows (`relation.columns` order, dropped columns NULL), with
-    /// defaults filled in.
+    /// The rows to insert. Each has exactly the table's columns in the order of `relation.columns`,
+    /// with defaults filled in and NULL for dropped columns.
     pub input: Plan,
     pub on_conflict: Option<OnConflict>,
     /// The RETURNING list. It is evaluated over the stored row followed by its system columns.
@@ -699,7 +709,8 @@ pub struct Insert {
 
 #[derive(Clone)]
 pub struct OnConflict {
-    /// Positions in `relation.indexes` of the arbiters; empty is any unique index.
+    /// The positions in `relation.indexes` of the arbiter indexes. If the list is empty, a conflict
+    /// in any unique index counts.
     pub arbiters: Vec<usize>,
     pub action: ConflictAction,
 }
@@ -718,7 +729,8 @@ pub enum ConflictAction {
 #[derive(Clone)]
 pub struct Update {
     pub target: Target,
-    /// Yields the old full row, then its row key, then the other columns that the statement needs.
+    /// The input of UPDATE. Each of its rows has all columns of the existing row, then that row's
+    /// storage key, then the other columns that the statement needs.
     pub input: Plan,
     /// The SET items: the position of each assigned column in the table's row, and its new value as
     /// an expression over the input row.
@@ -737,8 +749,8 @@ pub struct Update {
 #[derive(Clone)]
 pub struct Delete {
     pub target: Target,
-    /// Yields the full row to delete, then its row key, then the other columns that the statement
-    /// needs, like the input of [`Update`].
+    /// The input of DELETE. As for [`Update`], each of its rows has all columns of the row to
+    /// delete, then that row's storage key, then the other columns that the statement needs.
     pub input: Plan,
     /// The RETURNING list. It is evaluated over the deleted row followed by the input row.
     pub returning: Option<Vec<Expr>>,
@@ -747,8 +759,9 @@ pub struct Delete {
 #[derive(Clone)]
 pub struct Merge {
     pub target: Target,
-    /// Yields target's old full row (NULLs if not matched), its row key (NULL if not matched), then
-    /// the source's columns.
+    /// The input of MERGE. Each of its rows has all columns of the existing target row, then that
+    /// row's storage key, then the source's columns. If no target row matched, the target columns
+    /// and the key are NULL.
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,

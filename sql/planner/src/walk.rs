@@ -533,8 +533,8 @@ pub fn type_of(expr: &Expr) -> types::SqlType {
     }
 }
 
-/// Whether an expression may be evaluated twice instead of once: it has only columns, constants,
-/// casts and immutable calls.
+/// Whether an expression can safely be evaluated twice instead of once. That is the case if it has
+/// only columns, constants, casts and immutable calls.
 pub fn is_repeatable(expr: &Expr) -> bool {
     !any(expr, &|part| match part {
         Expr::Call(call) => call.function.volatility != Volatility::Immutable,

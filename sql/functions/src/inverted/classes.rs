@@ -44,8 +44,8 @@ const CLASSES: &[Row] = &[
     ("brin", "inet_inclusion_ops", oid::INET, true, None, InvertedClass::Network),
 ];
 
-/// The types of btree_gin, btree_gist and BRIN's minmax and bloom classes, as the class names spell
-/// them.
+/// The types that btree_gin, btree_gist and BRIN's minmax and bloom operator classes support. Each
+/// is listed with the name that it has within the class names.
 const SCALARS: &[(&str, Oid)] = &[
     ("bit", oid::BIT),
     ("bool", oid::BOOL),

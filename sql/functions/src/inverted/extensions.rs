@@ -7,8 +7,8 @@ use types::ltree::labels;
 
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
-/// If the argument of `@>` has more labels than this, the entry query matches every row instead of
-/// looking up each ancestor.
+/// The longest `ltree` path, in labels, for which a search with `@>` looks up each ancestor in the
+/// index. For a longer path, the search matches every row instead.
 const MAXIMUM_ANCESTORS: usize = 256;
 
 fn key_entry(key: &str) -> Vec<u8> {

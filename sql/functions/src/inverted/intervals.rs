@@ -1,9 +1,11 @@
-//! Entries that are searched by order: scalars, ranges and networks.
+//! Entries of inverted indexes that are searched by key range: those of scalars, ranges and network
+//! addresses.
 //!
-//! A range becomes a closed interval of 64-bit positions. Its entry is its *level*, the number of
-//! hexadecimal digits of its length, and then its start. An interval of level `l` is shorter than
-//! 16^l, so it can overlap `[a, b]` only if it starts in `(a − 16^l, b]`: one key range for each of
-//! the 17 levels.
+//! A range is mapped to a closed interval of 64-bit integers. Its entry consists of its *level*,
+//! which is the number of hexadecimal digits in the interval's length, followed by the interval's
+//! start. An interval of level `l` is shorter than 16^l, so it can overlap `[a, b]` only if it
+//! starts in `(a − 16^l, b]`. A search for overlaps therefore reads one key range for each of the
+//! 17 levels.
 
 use encoding::{KeyColumn, key};
 use types::range::Range;
@@ -92,8 +94,9 @@ pub(super) fn entry(value: &Datum) -> Vec<u8> {
     at_level(length_bits.div_ceil(LEVEL_BITS), start)
 }
 
-/// The entry query for a range or network operator. Except for empty ranges, every supported
-/// operator implies that the two closed intervals overlap, so the query searches for overlaps.
+/// Translates a range or network operator into a search of the index entries. Except with empty
+/// ranges, every supported operator implies that its operands overlap as closed intervals, so the
+/// search looks for overlapping intervals.
 pub(super) fn query(operator: &str, argument: &Datum) -> EntryQuery {
     let empty = EntryQuery::Entry(vec![EMPTY]);
     match (operator, interval(argument)) {

@@ -10,8 +10,8 @@ use types::{Datum, SqlResult, oid};
 use super::{EntryQuery, HASH_START, hash};
 use crate::bodies::arguments::wrong_kind;
 
-/// The tag bytes that start entries. `KEY` covers object keys and strings in arrays, since `?`
-/// matches both; the others are for scalars.
+/// The tag bytes with which index entries start. `KEY` is for object keys and also for strings in
+/// arrays, because the `?` operator matches both. The other tags are for scalar values.
 const KEY: u8 = b'k';
 const NULL: u8 = b'n';
 const BOOL: u8 = b'b';
@@ -33,7 +33,7 @@ fn number(value: &Numeric) -> SqlResult<Vec<u8>> {
     Ok(entry)
 }
 
-/// The entry of a scalar; `None` for an array or object.
+/// The index entry of a JSON scalar. Returns `None` for an array or object.
 fn scalar(json: &Json) -> SqlResult<Option<Vec<u8>>> {
     Ok(Some(match json {
         Json::Null => vec![NULL],
@@ -157,7 +157,8 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
 struct Place {
     /// The keys that a document must contain for the path to select anything.
     keys: Vec<String>,
-    /// The hash of the keys along the path, or `None` once the path is no longer known exactly.
+    /// The hash of the object keys along the `jsonpath`, or `None` if the exact sequence of keys is
+    /// not known.
     path: Option<u64>,
 }
 
@@ -167,8 +168,9 @@ struct PathReader {
 }
 
 impl PathReader {
-    /// Follows a path from the root or from `current`. Returns its location and the entries that a
-    /// matching document must have, or `None` if `node` is not a path into the document.
+    /// Analyzes a `jsonpath` expression that starts at the document's root or at `current`. Returns
+    /// the location that it selects, and the index entries that a matching document must have.
+    /// Returns `None` if `node` is not a path into the document.
     fn walk(&self, node: &Node, current: &Place) -> SqlResult<Option<(Place, EntryQuery)>> {
         let (start, accessors): (&Node, &[Accessor]) = match node {
             Node::Path(start, accessors) => (start, accessors),

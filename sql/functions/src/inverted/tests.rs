@@ -1,4 +1,5 @@
-//! Tests that entry queries have no false negatives, and that they exclude rows.
+//! Tests that a search of an inverted index finds every row that satisfies the condition, and that
+//! it does exclude some other rows.
 
 use types::{Datum, oid};
 
@@ -40,8 +41,9 @@ fn holds(left: types::Oid, operator: &str, right: types::Oid, arguments: &[Datum
     }
 }
 
-/// Asserts that the entry query matches every document and argument for which the operator is true.
-/// Returns the number of combinations that the query excluded.
+/// Asserts that the index search finds every document for which the operator is true, for each
+/// operator and argument. Returns the number of combinations in which the search excluded the
+/// document.
 fn check(
     class: InvertedClass,
     left: types::Oid,
@@ -71,7 +73,7 @@ fn check(
 }
 
 #[test]
-fn array_entry_queries_have_no_false_negatives() {
+fn inverted_index_search_finds_every_matching_array() {
     let arrays = ["{}", "{1}", "{1,2}", "{2,1,1}", "{NULL}", "{1,NULL}", "{{1,2},{3,4}}", "{7}"];
     let excluded = check(
         InvertedClass::Array,
@@ -85,7 +87,7 @@ fn array_entry_queries_have_no_false_negatives() {
 }
 
 #[test]
-fn jsonb_entry_queries_have_no_false_negatives() {
+fn inverted_index_search_finds_every_matching_jsonb_value() {
     let documents = [
         "{}",
         "[]",
@@ -136,7 +138,7 @@ fn jsonb_entry_queries_have_no_false_negatives() {
 }
 
 #[test]
-fn tsvector_and_trigram_entry_queries_have_no_false_negatives() {
+fn inverted_index_search_finds_every_tsvector_and_trigram_match() {
     let long = "w".repeat(200);
     let vectors = ["", "'cat' 'dog'", "'cat':1 'dog':2", "'dog':1A 'house'", "'catalog'", &long];
     let long_prefix = format!("{}:*", "w".repeat(150));

@@ -167,7 +167,7 @@ fn function_resolution_maps_named_default_and_variadic_arguments() {
 }
 
 #[test]
-fn common_type_follows_union_rules() {
+fn common_type_resolution_follows_postgresql_rules_for_union() {
     use types::oid::*;
     let common = |members: &[Oid]| {
         common_type(&BuiltinTypes, members, "UNION")

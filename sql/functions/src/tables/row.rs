@@ -8,7 +8,8 @@ pub(super) const I: Volatility = Volatility::Immutable;
 pub(super) const S: Volatility = Volatility::Stable;
 pub(super) const V: Volatility = Volatility::Volatile;
 pub(super) const STRICT: bool = true;
-/// Not strict: the function is also called with NULL arguments.
+/// The value of `strict` for a function that is not strict, that is, one that is also called with
+/// NULL arguments.
 pub(super) const LAX: bool = false;
 
 /// A scalar function without argument names, defaults, a variadic argument or output columns.

@@ -179,8 +179,8 @@ fn combinations(arguments: &[Oid], strict: bool) -> Vec<Vec<Datum>> {
     let mut list = Vec::new();
     for round in 0..rounds {
         let mut rest = round;
-        // If there are too many combinations, a multiplicative hash spreads the sample over every
-        // argument's values.
+        // If there are more combinations than the 80 that are tested, hash the round number, so
+        // that the tested ones are spread over the values of every argument.
         if rounds == 80 {
             rest = round.wrapping_mul(2_654_435_761);
         }
@@ -202,7 +202,7 @@ fn panics(what: &str, run: impl FnOnce() + std::panic::UnwindSafe) -> Option<Str
 }
 
 #[test]
-fn no_function_panics_on_hostile_arguments() {
+fn no_builtin_function_panics_on_edge_case_arguments() {
     let context = NoSession::default();
     let mut failures = Vec::new();
     for row in all_functions().filter(|row| !SLOW.contains(&&*row.name)) {
@@ -250,7 +250,7 @@ fn no_function_panics_on_hostile_arguments() {
 }
 
 #[test]
-fn no_cast_panics_on_hostile_values() {
+fn no_builtin_cast_panics_on_edge_case_values() {
     let context = NoSession::default();
     let mut failures = Vec::new();
     for row in all_casts() {

@@ -109,7 +109,7 @@ fn to_date_parses_templates() {
 }
 
 #[test]
-fn number_templates_format_and_reject_like_postgresql() {
+fn to_char_and_to_number_handle_numeric_formats_like_postgresql() {
     check(&[
         (1773, &["12", ""], ""),
         (1773, &["12", "L999"], "   12"),
@@ -121,7 +121,7 @@ fn number_templates_format_and_reject_like_postgresql() {
 }
 
 #[test]
-fn overlaps_accepts_end_or_interval() {
+fn sql_overlaps_accepts_periods_given_by_end_time_or_by_length() {
     let first = "2024-01-01";
     check(&[
         (2042, &[first, "3 days", "2024-01-05", "1 day"], "f"),

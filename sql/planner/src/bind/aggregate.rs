@@ -84,8 +84,8 @@ fn outer_aggregate_level<'e>(
     binder.scopes.end_aggregate_probe().filter(|_| is_valid)
 }
 
-/// Runs `bind` at the outer query level `owner`, and makes its result usable at the current
-/// level.
+/// Runs `bind` as if it were in the enclosing query at level `owner`. Returns an expression through
+/// which the current query can use the result.
 fn bind_at_level(
     binder: &mut Binder<'_>,
     owner: usize,
@@ -146,7 +146,8 @@ fn add_within_group_arguments(
     arguments: &mut Vec<Expr>,
     order_by: &mut [SortKey],
 ) -> SqlResult<()> {
-    // Direct arguments are not aggregated, so their columns must be grouped.
+    // Record the columns of the direct arguments (those before WITHIN GROUP) as referenced outside
+    // an aggregate. They are not aggregated, so they must appear in GROUP BY.
     for (argument, place) in arguments.iter().zip(super::calls::argument_places(call)) {
         walk::columns(argument, &mut |id| binder.scopes.current().references.push((id, place)));
     }
@@ -247,8 +248,9 @@ fn split_direct_arguments(
     Ok(())
 }
 
-/// Applies collations to the ORDER BY keys. DISTINCT and WITHIN GROUP sort the arguments
-/// themselves, so they cannot use ICU sort keys.
+/// Makes an aggregate's ORDER BY follow the collations of its keys. With DISTINCT or WITHIN GROUP,
+/// the aggregate sorts its arguments themselves rather than separate sort keys, so ICU collations
+/// are not supported there.
 fn collate_aggregate_order(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,
@@ -304,7 +306,8 @@ pub(super) fn bind_sort_key(
         ast::SortDirection::Using(operator) => match operator.name() {
             "<" | "<=" => false,
             ">" | ">=" => true,
-            // The pattern operators compare bytes under every collation.
+            // The operators `~<~` and `~>~` compare bytes under every collation, so sort with the
+            // default collation.
             name @ ("~<~" | "~>~") if is_collatable(binder.catalog, ty) => {
                 expression = super::collations::collated(expression, types::Collation::Default);
                 name == "~>~"

@@ -62,7 +62,8 @@ pub(super) fn bind_assignments(
             let value = match given.value {
                 None => {
                     reject_partial_default(target)?;
-                    // A view has its own defaults, but identity columns always use the table's.
+                    // For `SET column = DEFAULT` through a view, use the view's default. An
+                    // identity column always uses the base table's default.
                     if column.generated == Generated::No {
                         bind_default(binder, named, place)?
                     } else {
@@ -95,8 +96,9 @@ pub(super) fn bind_assignments(
     if let (Some(through), Some(row)) = (through, &row) {
         require_view_writes(binder, through, row, Access::Update, &written);
     }
-    // Attach the multi-column subqueries to the first assigned value, which evaluates each of them
-    // once into its execution parameter slot. The later values read the results from these slots.
+    // The subqueries of `SET (a, b) = (SELECT …)` must run only once. Attach them to the first
+    // assigned value, which stores each result in a parameter slot. The later values read the
+    // results from these slots.
     if let Some((_, first)) = bound.first_mut() {
         for (slot, value) in subqueries {
             binder.nesting.add_node()?;
@@ -107,8 +109,9 @@ pub(super) fn bind_assignments(
     Ok(bound)
 }
 
-/// Returns the target columns and values of one SET item. A multi-column subquery is added to
-/// `subqueries` with its slot.
+/// Binds one SET item of an UPDATE, and returns its target columns and values. For `(a, b) =
+/// (SELECT …)`, the subquery is added to `subqueries`, together with the parameter slot that will
+/// hold its result.
 fn bind_set_item<'s>(
     binder: &mut Binder<'_>,
     assignment: &'s ast::Assignment,

@@ -437,7 +437,8 @@ pub(super) fn anonymous_record_fields(operand: &Expr) -> Option<Vec<(String, Sql
     functions::record_shapes::fields(super::record_names::shaped_type(operand))
 }
 
-/// Converts a resolved call into a row source, with the types of its columns.
+/// Converts a resolved call into a `SetCall`, which produces rows, and determines the types of
+/// their columns.
 pub(super) fn to_set_call(catalog: &dyn CatalogView, coerced: CoercedCall) -> SetCall {
     let columns = if coerced.resolved.columns.is_empty() {
         vec![coerced.resolved.result]

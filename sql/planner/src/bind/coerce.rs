@@ -391,7 +391,8 @@ pub(super) fn coerce_to_common_type(
     let common = match functions::common_type(binder.catalog.types(), &members, construct) {
         Ok(common) => common,
         Err(failure) => {
-            // Point the error at the first member that has no common type with those before it.
+            // Locate the error at the first expression that has no common type with the expressions
+            // before it.
             let fits = |count: &usize| {
                 let members = &members[..*count];
                 functions::common_type(binder.catalog.types(), members, construct).is_ok()
@@ -476,7 +477,8 @@ pub fn bind_domain_condition(
     coerce_to_boolean(binder, condition, "CHECK", 0)
 }
 
-/// Binds the assignment cast of a row's only column. Returns `None` if there is no such cast.
+/// Binds an assignment cast from type `from` to type `to`. The resulting expression reads the value
+/// from the only column of its input row. Returns `None` if there is no such cast.
 pub fn bind_assignment_cast(
     catalog: &dyn CatalogView,
     from: Oid,

@@ -110,7 +110,8 @@ pub(super) fn with_derived_collation(
     Ok(if is_collatable(catalog, ty.oid) { ty.collated(collation) } else { ty })
 }
 
-/// Returns an expression whose natural order is the order of `expr` under its collation.
+/// Returns a sort key for `expr`: an expression whose plain order, without any collation, is the
+/// order of `expr` under its collation.
 pub(super) fn collation_key(binder: &mut Binder<'_>, expr: Expr, location: u32) -> SqlResult<Expr> {
     let collation = type_of(&expr).collation;
     collation_key_under(binder, text_search_key(binder.catalog, expr), collation, location)
@@ -223,8 +224,9 @@ pub(super) fn collate_operator(binder: &mut Binder<'_>, name: &str, call: Call) 
     Ok(call)
 }
 
-/// Checks the collation of IN, ANY and ALL. These compare bytes, so an inequality under an ICU
-/// collation is rejected.
+/// Checks that IN, ANY or ALL with the operator `name` can run under the operands' collation. These
+/// constructs compare strings by their bytes, so `<`, `<=`, `>` and `>=` are rejected under an ICU
+/// collation.
 pub(super) fn check_list_collation(
     catalog: &dyn CatalogView,
     name: &str,
@@ -330,8 +332,8 @@ pub(super) fn collate_aggregate(
     Ok(())
 }
 
-/// Recovers the string from the result of `min` or `max` over sort keys. Other results are
-/// unchanged.
+/// `min` and `max` under an ICU collation are computed over sort keys. If `function` is one of
+/// these, converts its result back to the string. Other results are returned unchanged.
 pub(super) fn string_from_key(
     column: Expr,
     function: &functions::FunctionDef,
@@ -362,8 +364,9 @@ pub(super) fn greatest_or_least(
     Ok(string_of(key, ty, location))
 }
 
-/// If the single argument is a collation sort key, returns `text` with the collation of the string
-/// that the key was computed from. Otherwise returns plain `text`.
+/// Returns the type of the string behind a collation sort key. If `arguments` is a single sort key,
+/// this is `text` with the collation of the string that the key was computed from. Otherwise it is
+/// plain `text`.
 pub fn type_behind_key(arguments: &[Expr]) -> SqlType {
     match arguments {
         [Expr::Call(call)] if std::ptr::eq(&*call.function, &collations::KEY) => {

@@ -40,7 +40,7 @@ pub(super) fn bind_column_ref(
     }
 }
 
-/// Binds `p.f` as a field of the composite variable `p`.
+/// Binds `p.f` as the field `f` of a function's variable `p` of composite type.
 fn field_of_variable(
     catalog: &dyn CatalogView,
     variables: &Variables<'_>,
@@ -383,9 +383,9 @@ pub(super) fn missing_relation_error(scopes: &Scopes, name: &str, location: u32)
     )
 }
 
-/// Makes an expression over the columns of level `found` usable at the innermost level, passing
-/// it as a parameter through subquery boundaries. Also records the reference for the grouping
-/// and privilege checks.
+/// Returns an expression through which the innermost query can use `expr`, which refers to columns
+/// of the query at level `found`. Each subquery in between receives the value as a parameter. Also
+/// records the reference for the GROUP BY and privilege checks.
 pub(super) fn reference_at_level(
     binder: &mut Binder<'_>,
     found: usize,
@@ -416,7 +416,8 @@ pub(super) fn require_column_read(binder: &mut Binder<'_>, level: usize, expr: &
     }
 }
 
-/// Records that these are the columns of a view in the current level.
+/// Records that `columns` are the columns of `view` in the current query level, so that reading one
+/// of them requires the privilege on that view column.
 pub(super) fn expose_view(scopes: &mut Scopes, view: &catalog::Relation, columns: &[ScopeColumn]) {
     let columns = view.live_columns().zip(columns);
     scopes

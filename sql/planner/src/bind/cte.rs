@@ -16,7 +16,8 @@ use super::statements::bind_statement;
 use super::{Binder, error, search_cycle, unsupported};
 use crate::logical::{Bound, BoundCte, Columns, Logical, Output};
 
-/// The meaning of a WITH name at the current point of binding.
+/// What the name of a WITH query refers to, as seen from the part of the statement that is being
+/// bound.
 #[derive(Clone)]
 pub enum CteKind {
     /// A WITH query that is bound once for all its references. The optimizer decides whether to
@@ -46,8 +47,9 @@ pub enum CteKind {
     /// The name of a recursive WITH query, seen from a part of that query where a self-reference is
     /// illegal. `place` describes that part in the error.
     Forbidden { place: &'static str },
-    /// The name of a recursive WITH query that lacks the required UNION form, seen from inside that
-    /// query. `location` is the text location of the WITH query.
+    /// A reference from inside a recursive WITH query to itself, where the query lacks the required
+    /// form `non-recursive term UNION recursive term`. `location` is the text location of the WITH
+    /// query.
     Malformed { location: u32 },
 }
 
@@ -97,14 +99,15 @@ pub(super) fn with_ctes<T>(
     result
 }
 
-/// Binds a member of WITH RECURSIVE in the scope of its WITH clause, unless it is bound already.
+/// Binds one query of a WITH RECURSIVE clause, unless it is already bound. The query sees the scope
+/// of its WITH clause, not the scope of the place that refers to it.
 fn bind_pending(binder: &mut Binder<'_>, position: usize) -> SqlResult<()> {
     let CteKind::Pending { table, levels, visible } = binder.ctes.kind(position).clone() else {
         return Ok(());
     };
     binder.ctes.set_kind(position, CteKind::InProgress { location: table.location });
-    // `levels` may exceed the current number of query levels, because binding an aggregate of an
-    // outer level removes the inner levels. `suspend` accepts that.
+    // `levels` may exceed the current number of query levels, because the inner levels are out of
+    // scope while an aggregate of an outer query is bound. `suspend` then removes nothing.
     let inner_levels = binder.scopes.suspend(levels);
     let inner_names = binder.ctes.suspend(visible);
     let written_row = std::mem::take(&mut binder.written_row);

@@ -1,7 +1,8 @@
-//! Volatile WITH queries that are correlated with an outer query.
+//! Binds WITH queries that are volatile and also refer to an outer query.
 //!
-//! All references must see the same rows, and each outer row needs new ones. So the query that has
-//! the WITH clause first collects the rows in an array, which each reference unnests.
+//! All references to such a query must see the same rows, but the rows must be computed again for
+//! each outer row. So the query that has the WITH clause first collects the rows in an array, and
+//! each reference unnests that array.
 
 use types::{SqlResult, SqlType, oid};
 
@@ -22,8 +23,7 @@ pub struct CteBuffer {
     /// The plan column that holds the WITH query's rows as an array, and the expression that
     /// computes the array.
     array: (ColumnId, Expr),
-    /// The query level at which the column that holds the WITH query's rows as an array is
-    /// available.
+    /// The query level that provides the array column, which holds the WITH query's rows.
     level: usize,
     columns: Vec<(String, SqlType)>,
 }
@@ -71,11 +71,12 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
     Ok(BoundQuery { input: input.projected(items), outputs })
 }
 
-/// Makes `query` first collect into arrays the rows of the volatile, correlated WITH queries at
-/// positions `first` and later of `ctes`.
+/// Handles the WITH queries that are volatile and refer to an outer query: makes `query` first
+/// collect the rows of each in an array. Only the entries of `ctes` from position `first` on are
+/// considered.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
-    // The barriers keep the optimizer from merging this join with other joins, where the array
-    // could be computed more than once.
+    // Wrap the join in barrier nodes. They keep the optimizer from merging it with other joins,
+    // where the array of the WITH query's rows could be computed more than once.
     let apart = |input: Logical| Logical::Barrier { input: Box::new(input) };
     for position in (first..ctes.count()).rev() {
         if let CteKind::Buffered(buffer) = ctes.kind(position) {

@@ -1,9 +1,10 @@
-//! Detects updates that can commit as deltas to counters (columns `WITH (merge = delta)`).
+//! Detects updates that can be committed as deltas. Here a *counter* is a column declared `WITH
+//! (merge = delta)`.
 //!
 //! A delta commits regardless of concurrent deltas. That is safe only if nothing but the sum itself
-//! depends on a counter. The update must have the form `SET n = n + x` or `n - x`, with no counter
-//! in `x`, WHERE, FROM, RETURNING, an index, a constraint or a generated column, and the table must
-//! have no triggers. Any other update conflicts as usual.
+//! depends on a counter. So the update must have the form `SET n = n + x` or `n - x`, and the table
+//! must have no triggers. No counter may appear in `x`, WHERE, FROM, RETURNING, an index, a
+//! constraint or a generated column. Any other update conflicts as usual.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,8 @@ use crate::logical::{BoundUpdate, ColumnId, Logical};
 use crate::plan::Target;
 use crate::walk;
 
-/// The functions that may update a delta counter. `SUMS` add a `bigint` and any integer, in either
-/// order; `DIFFERENCES` subtract any integer from a `bigint`.
+/// The functions with which a `merge = delta` column may be updated as a delta. `SUMS` add a
+/// `bigint` and any integer, in either order; `DIFFERENCES` subtract any integer from a `bigint`.
 const SUMS: [&str; 5] = ["int8pl", "int84pl", "int82pl", "int48pl", "int28pl"];
 const DIFFERENCES: [&str; 3] = ["int8mi", "int84mi", "int82mi"];
 
@@ -38,8 +39,8 @@ pub fn delta_columns(update: &mut BoundUpdate) -> Vec<usize> {
     if !update.view_checks.is_empty() || !ignores_counters(&update.target, &counters) {
         return Vec::new();
     }
-    // `xmin` changes whenever a counter does, so an expression that reads `xmin` depends on the
-    // counters.
+    // `xmin` changes whenever a `merge = delta` column (a counter) does. So an expression that
+    // reads `xmin` also depends on the counters.
     let xmin = relation.columns.len() + 2;
     let depends = |expr: &Expr, first: ColumnId| {
         walk::has_subplan(expr)
@@ -79,9 +80,9 @@ fn delta_of(value: &Expr, column: ColumnId) -> Option<&Expr> {
     }
 }
 
-/// Whether nothing in the table's definition depends on the `counters`, the positions of delta
-/// columns: the table has no triggers, and no index, constraint or generated column uses one of
-/// them.
+/// Whether nothing in the table's definition depends on the `merge = delta` columns at the
+/// positions `counters`. This holds if the table has no triggers, and no index, constraint or
+/// generated column uses one of these columns.
 fn ignores_counters(target: &Target, counters: &BTreeSet<usize>) -> bool {
     let relation: &Relation = &target.relation;
     let uses_counter = |expr: &Expr| !walk::all_columns(expr, &|id| !counters.contains(&id));

@@ -255,8 +255,8 @@ fn bind_array_as(
     Ok(typed_array(built, array.oid, location))
 }
 
-/// Labels an array constructor with its type, which `type_of` cannot derive for user-defined
-/// elements.
+/// Attaches the type `array` to an array constructor. This is needed for user-defined element
+/// types, whose array type `type_of` cannot derive.
 pub(super) fn typed_array(built: Expr, array: types::Oid, location: u32) -> Expr {
     if type_of(&built).oid == array {
         return built;
@@ -430,8 +430,8 @@ fn bind_case_branches(
     })
 }
 
-/// Rejects set-returning calls inside a conditional construct. `before` is the number of such
-/// calls before the construct was bound.
+/// Rejects set-returning calls inside a conditional construct such as CASE. `before` is the number
+/// of set-returning calls that the query had before the construct was bound.
 fn reject_set_calls(scopes: &mut Scopes, construct: &str, before: usize) -> SqlResult<()> {
     let level = scopes.current();
     if level.sets.len() == before {

@@ -136,7 +136,8 @@ fn bind_group_item(
     }
 }
 
-/// Adds one expression, or each member of `(a, b)`, to the keys. Returns their positions.
+/// Adds a GROUP BY item to the grouping keys; for a list such as `(a, b)`, adds each member.
+/// Returns the positions of these keys.
 fn bind_group_keys(
     binder: &mut Binder<'_>,
     expr: &ast::Expr,
@@ -269,15 +270,16 @@ pub(super) fn add_aggregation(
 ) -> SqlResult<Logical> {
     let mut aggregates = std::mem::take(&mut binder.scopes.current().aggregates);
     let results: Vec<ColumnId> = aggregates.iter().map(|call| call.0).collect();
-    // Direct arguments of ordered-set aggregates are computed once for each group.
+    // The direct arguments of ordered-set aggregates (those before WITHIN GROUP) are computed once
+    // for each group, so treat them like the expressions above the aggregation.
     let mut above: Vec<&mut Expr> = all;
     above.extend(aggregates.iter_mut().flat_map(|call| &mut call.1.direct));
     let groupings = std::mem::take(&mut binder.scopes.current().groupings);
     let mut keys = std::mem::take(&mut groups.keys);
     let mut sets = std::mem::take(&mut groups.sets);
     for (id, key) in &mut keys {
-        // A key that is a column of an outer query needs its own id, since the aggregation
-        // outputs it.
+        // If a grouping key is a column of an outer query, give it a new column id, because the
+        // aggregation outputs it as its own column.
         if matches!(key, Expr::Column { index, .. } if index == id) && !input.makes(*id) {
             *id = binder.columns.add("?column?", type_of(key));
         }

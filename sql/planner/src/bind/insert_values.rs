@@ -133,7 +133,8 @@ fn bind_insert_values(
         }
         given.push(coerce_values(binder, into, &mapping, values)?);
     }
-    // A column that is DEFAULT in every row is computed above the Values node.
+    // If a column is DEFAULT in every row, leave it out of the Values node, and compute its default
+    // in a projection above that node.
     let mut rows = vec![Vec::new(); given.len()];
     let (mut columns, mut row) = (Vec::new(), Vec::new());
     for (position, column) in into.table().columns.iter().enumerate() {

@@ -1,5 +1,6 @@
-//! SQL/JSON constructors, aggregates and `IS JSON`, which are bound as function calls. Also builds
-//! the row shape that `json_to_recordset` and similar functions take as an extra argument.
+//! Binds SQL/JSON constructors, aggregates and `IS JSON` as function calls. Also builds the extra
+//! argument that tells `json_to_recordset` and similar functions which fields their result rows
+//! have.
 
 use std::sync::Arc;
 
@@ -156,7 +157,7 @@ fn bind_json_value(
     explicit_cast(binder, text, SqlType::new(oid::JSON), location)
 }
 
-/// Converts the result to the type after RETURNING.
+/// Converts the result of an SQL/JSON function to the type that its RETURNING clause names.
 fn apply_json_returning(
     binder: &mut Binder<'_>,
     built: Expr,

@@ -115,8 +115,8 @@ fn build_in_list(
     let wanted = type_of(&sample).oid;
     let own = type_of(&operand).oid;
     if own != wanted && converts_implicitly(binder.catalog, own, wanted) {
-        // `InList` needs the same type on both sides, but `=` resolved to a cross-type operator.
-        // Convert the operand to the items' type and resolve `=` again.
+        // The IN list needs the same type on both sides, but `=` resolved to an operator with two
+        // different operand types. Convert the operand to the items' type and resolve `=` again.
         let operand = coerce(binder, operand, wanted, list.location)?;
         return build_in_list_as(binder, operand, items, wanted, list);
     }
@@ -125,8 +125,8 @@ fn build_in_list(
         values.push(coerce(binder, item, wanted, location_of(syntax))?);
     }
     if own != wanted {
-        // The operator coerced the operand to a wider type than the list's, as when an integer is
-        // compared with `real`. Use that type for the list too.
+        // The operator coerced the left operand of IN to a wider type than that of the list's
+        // items, as when an integer is compared with `real`. Convert the items to that type too.
         return build_in_list_as(binder, operand, values, own, list);
     }
     Ok(Expr::InList {

@@ -79,7 +79,8 @@ fn bind_merge_clauses(binder: &mut Binder<'_>, merge: &ast::Merge) -> SqlResult<
         (false, true) => JoinKind::Left,
         (false, false) => JoinKind::Inner,
     };
-    // This marker column is NULL if a target row has no source row.
+    // Add a marker column to the source side of the join. It is NULL for a target row that matches
+    // no source row, which WHEN NOT MATCHED BY SOURCE needs to know.
     let has_source = by_source.then(|| binder.columns.add("matched", SqlType::new(oid::BOOL)));
     if let Some(id) = has_source {
         source = source.projected(vec![(id, constant(types::Datum::Bool(true), oid::BOOL))]);
@@ -159,7 +160,8 @@ fn bind_when_clause(
     Ok((terms, action))
 }
 
-/// Runs `bind` with only one side of the join in scope, as a NOT MATCHED clause requires.
+/// Runs `bind` with only the source or only the target of MERGE in scope, as a WHEN NOT MATCHED
+/// clause requires.
 fn with_one_side<T>(
     binder: &mut Binder<'_>,
     (items, columns): (Vec<Item>, Vec<ScopeColumn>),

@@ -72,8 +72,8 @@ pub use state::{MAXIMUM_HEIGHT, Variable};
 use crate::logical::{Bound, Columns};
 use crate::{CatalogView, PlanOptions};
 
-/// The most stack that one level of nesting needs. If less is left, the stack is extended by
-/// `STACK_SEGMENT_BYTES`.
+/// The most stack space that the binder needs for one level of nesting. If less is left, the stack
+/// is extended by `STACK_SEGMENT_BYTES`.
 const STACK_RESERVE_BYTES: usize = 128 << 10;
 const STACK_SEGMENT_BYTES: usize = 1 << 20;
 
@@ -108,7 +108,8 @@ pub(crate) fn bind(
 /// The state of one statement's analysis.
 pub(crate) struct Binder<'a> {
     catalog: &'a dyn CatalogView,
-    /// Allocates the plan's columns and slots, and holds its bound subqueries.
+    /// Allocates the plan's column ids and execution parameter slots, and holds the statement's
+    /// bound subqueries.
     columns: Columns,
     parameters: Parameters,
     scopes: Scopes,
@@ -122,8 +123,8 @@ pub(crate) struct Binder<'a> {
     policies: PolicyExpansion,
     written_row: WrittenRow,
     row_locks: RowLocks,
-    /// How each node was resolved. Set only while a definition, such as a view, is bound to be
-    /// stored in the catalog.
+    /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
+    /// such as a view, that will be stored in the catalog.
     notes: Option<Box<stored::Notes>>,
 }
 
@@ -169,7 +170,8 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Runs `run` on syntax that comes from the catalog.
+    /// Runs the closure, which binds a definition from the catalog rather than a part of the user's
+    /// statement.
     pub(crate) fn stored_text<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.origin;
         if !before.is_stored() {
@@ -201,7 +203,8 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Runs a trial binding, then undoes its changes to the query levels and the parameter types.
+    /// Runs the closure as a trial: afterwards, undoes whatever it recorded in the query levels,
+    /// and the parameter types that it inferred.
     fn on_trial<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let checkpoint = self.scopes.checkpoint();
         let parameters = self.parameters.clone();

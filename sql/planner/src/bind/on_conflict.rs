@@ -23,8 +23,9 @@ use crate::optimize::implied::implied;
 use crate::plan::{ConflictAction, Target, TargetIndex};
 use crate::walk;
 
-/// Returns the arbiter indexes and the action. `item` is the existing row, which begins at column
-/// `stored`; the EXCLUDED row begins at `proposed`.
+/// Binds ON CONFLICT, and returns the arbiter indexes and the action. `item` is the scope entry of
+/// the existing row. `stored` is the id of that row's first column, and `proposed` the id of the
+/// EXCLUDED row's first column.
 pub(super) fn bind_on_conflict(
     binder: &mut Binder<'_>,
     named: &Arc<Relation>,
@@ -89,7 +90,8 @@ fn bind_arbiters(
             let keys = elements.iter().map(|element| {
                 let is_column = matches!(element.expr, ast::Expr::ColumnRef(_));
                 bind_expr(binder, &element.expr).map_err(|mut failure| {
-                    // As in PostgreSQL, an error in a plain column points at the start of the list.
+                    // As in PostgreSQL, if the conflict target is a plain column, locate its error
+                    // at the start of the target list.
                     if is_column {
                         failure.fields_mut().location = Some(*location);
                     }
@@ -147,8 +149,8 @@ fn constraint_arbiter(
     Ok(position)
 }
 
-/// Positions of the unique indexes that have exactly these keys, and whose predicate the
-/// conjunction of `terms` implies.
+/// Infers the arbiter indexes of ON CONFLICT. Returns the positions of the unique indexes that have
+/// exactly these keys, and whose predicate, if any, follows from the conditions in `terms`.
 fn infer_arbiters(
     catalog: &dyn CatalogView,
     target: &Target,

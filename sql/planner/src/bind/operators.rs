@@ -218,9 +218,10 @@ pub(super) fn lookup_operator(
     let name = if name == "!=" { "<>" } else { name };
     let mut operators = binder.catalog.operators(written, name);
     operators.retain(|operator| pin.is_none_or(|pin| pin == operator.oid));
-    // A stored definition names every user-defined operator with its schema. So an unqualified
-    // operator, such as the implicit `=` of IN, CASE or NULLIF, must keep resolving to the built-in
-    // one, even if a matching user-defined operator was created later.
+    // In a definition from the catalog, prefer the built-in operator for an unqualified name. Such
+    // a definition qualifies every user-defined operator with its schema. So an unqualified
+    // operator, such as the implicit `=` of IN, CASE or NULLIF, must stay the built-in one, even if
+    // a matching user-defined operator was created later.
     if binder.origin.is_stored()
         && written.is_none()
         && !operators.is_empty()
@@ -283,8 +284,9 @@ fn compare_rows(
     for (index, (left, right)) in left.into_iter().zip(right).enumerate() {
         let (first, second) = places.fields.get(index).copied().unwrap_or((location, location));
         let places = OperandLocations { left: first, right: second, fields: &[] };
-        // Only the first pair of fields uses the qualified operator name. In a stored definition
-        // that name includes the OID of one overload, which would not fit pairs of other types.
+        // Use the qualified operator name only for the first pair of fields. In a definition from
+        // the catalog, the qualified name includes the OID of one overload, which would not fit
+        // pairs of other types.
         let name = if index == 0 { name } else { QualifiedName::unqualified(name.name) };
         let compared = apply_scalar_operator(binder, name, Some(left), right, location, places)?;
         match (&operator, compared) {
@@ -434,9 +436,9 @@ pub(super) fn bind_between(binder: &mut Binder<'_>, between: &ast::BetweenExpr) 
             _ => Expr::Or(tests),
         })
     };
-    // Repeat the operand in each comparison where possible, instead of evaluating it once. A row
-    // constructor must stay visible to be compared field by field, and plain comparisons can use an
-    // index.
+    // If possible, repeat the operand of BETWEEN in both comparisons instead of evaluating it once
+    // into a parameter. A row constructor must stay visible to be compared field by field, and only
+    // plain comparisons can use an index.
     if constructor_fields(&operand).is_some() || crate::walk::is_repeatable(&operand) {
         compare(binder, operand)
     } else {
@@ -580,7 +582,8 @@ fn field_places(left: &ast::Expr, right: &ast::Expr) -> Vec<(u32, u32)> {
     else {
         return Vec::new();
     };
-    // A star expands to any number of fields, so locations cannot be matched to fields.
+    // Return no field locations if a row contains `t.*`: a star expands to any number of fields, so
+    // locations cannot be matched to fields.
     let is_star = |field: &ast::Expr| matches!(field, ast::Expr::ColumnRef(name) if name.star);
     if left.iter().chain(right).any(is_star) {
         return Vec::new();

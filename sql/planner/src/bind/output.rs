@@ -23,7 +23,8 @@ pub struct Postponed {
 }
 
 impl Postponed {
-    /// Whether any set-returning call is postponed. Such calls change the number of rows.
+    /// Whether any set-returning call is evaluated after the sort. Such calls change the number of
+    /// rows.
     pub fn has_sets(&self) -> bool {
         !self.sets.is_empty()
     }
@@ -80,8 +81,8 @@ pub(super) fn output_columns(
     (outputs, items)
 }
 
-/// Returns the column for a sort key that does not name an output, adding it to `items` if
-/// needed.
+/// Returns a column that holds the value of a sort key that is not an output column. If the
+/// projection `items` does not compute the key yet, the key is added to it.
 pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Items) -> Expr {
     if matches!(key, Expr::Column { .. }) {
         return key.clone();
@@ -97,7 +98,9 @@ pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Ite
     plan_columns.column(id)
 }
 
-/// Removes the items and set-returning calls that can be evaluated after the sort by `keys`.
+/// Selects the parts of a select list that are evaluated after the sort: volatile items,
+/// set-returning calls and the items that use them, unless the sort `keys` need them. They are
+/// removed from `items` and from the current scope, and returned.
 pub(super) fn postpone_past_sort(
     plan_columns: &mut Columns,
     scopes: &mut Scopes,

@@ -55,8 +55,8 @@ fn partition_members(
     Members::of(partitioning, partitions.iter().map(|partition| &**partition)).map(Arc::new)
 }
 
-/// Binds the partition key of `table` over the column positions of `row`, a relation with the
-/// same column names.
+/// Binds the partition key of `table`. The resulting expressions refer to column positions in the
+/// relation `row`, which has the same column names as `table`.
 fn bind_partition_key(
     binder: &mut Binder<'_>,
     table: &Relation,
@@ -126,8 +126,8 @@ fn collect_inheritors(catalog: &dyn CatalogView, table: &Relation, tree: &mut Hi
     });
 }
 
-/// Builds the scan of all rows of a partitioned table or an inheritance parent. Its columns
-/// begin at `first`.
+/// Builds the scan of all rows of a partitioned table or an inheritance parent. `first` is the id
+/// of the scan's first output column.
 pub(super) fn scan_partitions(
     binder: &mut Binder<'_>,
     table: &Arc<Relation>,

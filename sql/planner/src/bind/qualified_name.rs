@@ -1,8 +1,8 @@
-//! The possibly qualified names of functions and operators.
+//! Function and operator names, with their optional schema.
 //!
-//! A stored definition names a function as `"16400".public.f(…)`. The OID in the database
-//! position *pins* the call to one overload. A pin only narrows the candidates, so writing one
-//! gives a user no additional access.
+//! A definition stored in the catalog names a function as `"16400".public.f(…)`. The OID in place
+//! of the database name *pins* the call to one overload. A pin only narrows the candidates, so a
+//! user who writes one gains no additional access.
 
 use functions::FunctionRef;
 use syntax::ast;
@@ -14,7 +14,8 @@ use crate::CatalogView;
 pub(super) struct QualifiedName<'n> {
     pub name: &'n str,
     pub schema: Option<&'n str>,
-    /// The only user-defined function or operator that the name may resolve to.
+    /// If set, the OID of the only user-defined function or operator that the name may resolve to.
+    /// Definitions stored in the catalog use it to select one overload.
     pub pin: Option<Oid>,
 }
 

@@ -7,10 +7,10 @@ use types::{Oid, SqlType, oid};
 use crate::expression::Expr;
 use crate::walk::type_of;
 
-/// Adds the shape of anonymous records (their field names and types) to a resolved call. The result
-/// gets its shape from the OUT parameters or the polymorphic arguments. If the function needs the
-/// field names of an argument, `record` in `argument_types` is replaced by an identifier of that
-/// argument's shape.
+/// Adds the field names and types of anonymous records to a resolved call. A record result gets its
+/// fields from the function's OUT parameters or from its polymorphic arguments. If the function
+/// needs the field names of a record argument, `record` in `argument_types` is replaced by an OID
+/// from which these names can be looked up.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
     let function = &resolved.definition;
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
@@ -41,8 +41,9 @@ pub fn is_anonymous(ty: Oid) -> bool {
     matches!(ty, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The number of the record shape (field names and types) that all records and record arrays among
-/// the values share, or −1 if there is none. The number is used as a type modifier.
+/// Returns the type modifier for the common type of these values, if they are anonymous records or
+/// arrays of them. The modifier is the number under which their shared field names and types are
+/// registered, or −1 if they share none.
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
     let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
@@ -58,15 +59,15 @@ pub fn common_shape(values: &[Expr]) -> i32 {
     common.unwrap_or(-1)
 }
 
-/// Returns the number of the record shape that has the same field names as `shape`, but no field
-/// types.
+/// `shape` is the number under which the field names and types of an anonymous record are
+/// registered. Returns the number for the same field names without types.
 pub fn names_only(shape: i32) -> i32 {
     names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
         .map_or(-1, |names| row_type(names).modifier)
 }
 
-/// The type of an expression, with the fields of a row constructor or of a row that was relabelled
-/// as `record`.
+/// The type of an expression. For an anonymous record, the type also identifies the record's fields
+/// if they are known, as for a row constructor or a row that was cast to `record`.
 pub fn shaped_type(expr: &Expr) -> SqlType {
     limits::check();
     let ty = type_of(expr);

@@ -23,8 +23,9 @@ pub struct ColumnValue {
     pub location: u32,
 }
 
-/// The fields of a `ROW(…)` constructor. Only two constructors are compared field by field; other
-/// rows compare as records, with NULLs equal.
+/// Returns the fields of a `ROW(…)` constructor, or `None` for any other expression. A comparison
+/// is done field by field only if both operands are such constructors. Other rows are compared as
+/// whole records, in which NULLs count as equal.
 pub fn constructor_fields(expr: &Expr) -> Option<&Vec<Expr>> {
     let Expr::Row { fields, ty } = expr else { return None };
     (ty.oid == oid::RECORD && ty.modifier < 0).then_some(fields)

@@ -151,8 +151,8 @@ fn coerce_recursive_term(
     for (position, (name, ty)) in columns.iter().enumerate() {
         let column = binder.columns.column(ids[position]);
         let source = type_of(&column);
-        // Coerce to the type without its modifier, because the column of a UNION has no modifier if
-        // those of its two terms differ.
+        // Coerce to the column's type without its type modifier. The column of a UNION has no
+        // modifier if the two terms have different ones.
         let target = SqlType::new(ty.oid);
         let context = functions::CastContext::Implicit;
         let cast = try_coerce(binder, column, target, context, operation.location)?;
@@ -192,7 +192,8 @@ fn type_with_modifier(catalog: &dyn CatalogView, ty: SqlType) -> String {
     }
 }
 
-/// Checks that the recursive term outputs `added`, the working table's SEARCH and CYCLE columns.
+/// Checks that the SEARCH and CYCLE columns of the working table, `added`, are available at the top
+/// level of the recursive term `step`.
 fn check_added_columns_visible(
     table: &ast::CommonTable,
     step: &Logical,
@@ -227,8 +228,8 @@ fn reject_outer_clauses(query: &ast::Query) -> SqlResult<()> {
     Err(unsupported(format!("{clause} in a recursive query is not implemented"), location))
 }
 
-/// The WITH queries from id `first` on that read the working table, directly or through each
-/// other.
+/// Finds the WITH queries that read the recursive query's working table, directly or through
+/// another WITH query. Only queries with ids from `first` on are considered.
 fn ctes_reading(plan_columns: &mut Columns, working_table: usize, first: usize) -> Vec<usize> {
     let mut found = Vec::new();
     for (position, cte) in plan_columns.ctes.iter_mut().enumerate().skip(first) {
@@ -248,8 +249,9 @@ fn ctes_reading(plan_columns: &mut Columns, working_table: usize, first: usize) 
     found
 }
 
-/// Checks and counts a self-reference. A recursive term may have only one, outside subqueries,
-/// nullable join sides, INTERSECT ALL and EXCEPT.
+/// Checks and counts a recursive query's reference to itself. The recursive term may have only one
+/// such reference, and it must not be inside a subquery, the nullable side of an outer join,
+/// INTERSECT ALL or EXCEPT.
 pub(super) fn check_recursive_use(
     binder: &mut Binder<'_>,
     name: &str,

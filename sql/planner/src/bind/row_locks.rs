@@ -23,11 +23,13 @@ use crate::plan::Access;
 pub struct RowLock {
     strength: LockStrength,
     wait: LockWait,
-    /// The lock comes from a locking clause of an outer query that reads this item through a view.
+    /// Whether the lock was inherited through a view, from a locking clause of the query that reads
+    /// the view.
     in_view: bool,
 }
 
-/// The locking state of the query being bound.
+/// The FOR UPDATE and FOR SHARE clauses that apply to the query being bound, and the tables that
+/// they lock.
 #[derive(Default)]
 pub struct RowLocks {
     clauses: Vec<ast::LockingClause>,
@@ -38,7 +40,8 @@ pub struct RowLocks {
     enclosing: Enclosing,
     /// Names of the lockable FROM items bound so far.
     names: Vec<String>,
-    /// Tables that still need a lock node, each with the column of its row key.
+    /// The tables that are marked for row locking, but for which no lock node has been added yet.
+    /// Each has the id of its `ctid` column, the lock mode and the wait policy.
     tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
 }
 
@@ -127,9 +130,9 @@ impl RowLocks {
         clauses.flat_map(|clause| clause.of.iter().map(|name| (keywords(clause.strength), name)))
     }
 
-    /// Adds the lock node, which belongs after ORDER BY and before LIMIT. A subquery that has no
-    /// LIMIT, OFFSET or locking clause of its own adds no node. The outer query locks its rows
-    /// instead, so that the rows that the outer query filters out stay unlocked.
+    /// Adds the node that locks rows for FOR UPDATE or FOR SHARE. It belongs after ORDER BY and
+    /// before LIMIT. For a subquery without a LIMIT, OFFSET or locking clause of its own, no node
+    /// is added: the outer query locks the rows instead, so that rows it filters out stay unlocked.
     pub fn apply(&mut self, input: Logical, query: &ast::Query) -> Logical {
         let is_limited = query.limit.is_some() || query.offset.is_some();
         if self.tables.is_empty() || (self.clauses.is_empty() && !is_limited) {
@@ -149,8 +152,9 @@ impl RowLocks {
     }
 }
 
-/// Runs `bind` with `locks` as the row-locking state of the query. Tables that the query marks for
-/// locking but does not lock itself are passed to the outer query.
+/// Runs `bind` with `locks` as the FOR UPDATE/SHARE state of the query being bound. If the query
+/// marks tables for locking but adds no lock node for them, they are passed on to the outer query,
+/// which locks them.
 pub(super) fn with_row_locks<T>(
     binder: &mut Binder<'_>,
     locks: RowLocks,
@@ -189,7 +193,8 @@ pub(super) fn relation_lock(
     Ok(Some(lock))
 }
 
-/// Marks for locking the table whose columns begin at `first`, and applies its UPDATE policies.
+/// Marks a table for row locking, as by FOR UPDATE, and applies its row-level security policies for
+/// UPDATE. `first` is the id of the table's first column.
 pub(super) fn mark_locked(
     binder: &mut Binder<'_>,
     input: &mut Logical,

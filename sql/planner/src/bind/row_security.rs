@@ -185,8 +185,8 @@ fn bind_policy_condition(
     })
 }
 
-/// Builds the policy checks for the rows that the statement writes. The row begins at column
-/// `first`.
+/// Builds the row-level security checks for the rows that the statement writes. `first` is the id
+/// of the written row's first column.
 pub(super) fn bind_policy_checks(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,

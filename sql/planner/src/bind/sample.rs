@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeatable_sample_keeps_fraction_and_depends_on_seed() {
+    fn tablesample_repeatable_keeps_the_requested_fraction_and_depends_on_the_seed() {
         let keep = |seed: f64| {
             let rows = 0..10_000;
             let kept = rows.filter(|row| repeatable_draw(seed, &[Datum::Int4(*row)]) < 0.2);

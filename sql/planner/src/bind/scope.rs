@@ -142,7 +142,8 @@ pub struct Item {
     /// For a stored table, its first plan column and its number of attributes. The system columns
     /// follow the attributes.
     pub stored: Option<(ColumnId, usize)>,
-    /// The item is a function with a scalar result, so its alias also refers to that value.
+    /// Whether the item is a function with a scalar result. Its alias then also refers to that
+    /// value.
     pub scalar: bool,
     /// The item is on the nullable side of an outer join. Without a match, a whole-row reference is
     /// NULL, not a row of NULLs.
@@ -178,7 +179,8 @@ pub enum Boundary {
 pub struct Level {
     pub items: Vec<Item>,
     pub columns: Vec<ScopeColumn>,
-    /// Relations that exist but may not be referenced from the current clause.
+    /// The names of relations that exist in the query but may not be referenced from the current
+    /// clause. They are used for error messages.
     pub unreachable: Vec<String>,
     /// The names of relations on the left of a RIGHT or FULL join. Its right side may not refer to
     /// them, even with LATERAL.
@@ -186,9 +188,10 @@ pub struct Level {
     /// Name lookup skips this level, for example while a non-LATERAL subquery in its FROM is bound.
     pub hidden: bool,
     pub boundary: Boundary,
-    /// The level is that of a WITH query, not of a subquery in an expression.
+    /// Whether this query level belongs to a WITH query rather than to a subquery in an expression.
     pub of_with: bool,
-    /// The query is a recursive term whose FROM references the working table.
+    /// Whether this query is the recursive term of a recursive WITH query, and its FROM clause
+    /// refers to that WITH query.
     pub self_reference: bool,
     pub clause: Clause,
     pub aggregates: Vec<(ColumnId, Aggregate)>,
@@ -206,11 +209,11 @@ pub struct Level {
     /// For each column of a view in scope: its expression, the view and the column number. Used for
     /// column privileges.
     pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
-    /// Columns that `*` leaves out, such as those of CYCLE in a recursive term, with their
-    /// qualifier.
+    /// The columns that are in scope but that `*` omits, each with its table qualifier. An example
+    /// is a column that CYCLE adds, as seen from the recursive term.
     pub unlisted: Vec<(String, ScopeColumn)>,
-    /// Marker columns, by item name, for FROM items that are on the nullable side of an outer join
-    /// and have no row key. A marker is NULL if the join found no row of its item.
+    /// For each FROM item that is on the nullable side of an outer join and has no `ctid`: its name
+    /// and a marker column. The marker is NULL if the join found no matching row of that item.
     pub presence_markers: Vec<(String, ColumnId)>,
 }
 

@@ -28,7 +28,8 @@ use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Logical, Output};
 use crate::walk::type_of;
 
-/// The name of the hidden depth column. The control character avoids collisions with users' names.
+/// The name of the hidden column that counts the recursion depth for SEARCH BREADTH FIRST. The
+/// control character avoids collisions with users' column names.
 const DEPTH: &str = "\u{1}depth";
 /// The hidden table alias by which the generated SQL refers to the SEARCH and CYCLE columns of the
 /// working table, that is, of the previous iteration's row.
@@ -46,7 +47,8 @@ pub struct AddedColumn {
 #[derive(Default)]
 pub struct AddedColumns {
     pub columns: Vec<AddedColumn>,
-    /// The condition that keeps only rows whose predecessor is not marked as a cycle.
+    /// With CYCLE, the SQL of the condition that stops the recursion: it is false for a row of the
+    /// working table that is marked as a cycle.
     stop: Option<String>,
 }
 
@@ -262,8 +264,9 @@ pub(super) fn bind_start_columns(
         .collect())
 }
 
-/// Adds the SEARCH and CYCLE columns to the recursive term, and filters out rows whose predecessor
-/// closed a cycle. Returns the new tree and the ids of the added columns.
+/// Adds the SEARCH and CYCLE columns to the recursive term of a recursive query. With CYCLE, also
+/// adds a filter that stops the recursion at rows that are marked as cycles. Returns the new tree
+/// and the ids of the added columns.
 pub(super) fn bind_step_columns(
     binder: &mut Binder<'_>,
     added_columns: &AddedColumns,

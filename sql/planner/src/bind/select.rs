@@ -65,7 +65,8 @@ pub(super) fn bind_query(
     bind_query_with_locks(binder, query, keep_unknown, RowLocks::new(query.locking.clone(), None))
 }
 
-/// Binds a view or a subquery in FROM, which the outer query may lock.
+/// Binds the query of a view or a subquery in FROM. `lock` is the row lock, if any, that a clause
+/// such as FOR UPDATE in the outer query applies to it.
 pub(super) fn bind_item_query(
     binder: &mut Binder<'_>,
     query: &ast::Query,
@@ -196,9 +197,10 @@ fn add_sort_and_limit(
     if limit.is_none() && offset.is_none() {
         return Ok(postponed.over(input));
     }
-    // Select-list items that were postponed past the sort must also be evaluated for the rows that
-    // OFFSET skips, so they go below the limit. Without OFFSET or set-returning calls, the limit
-    // stays directly above the sort, which allows a top-N sort.
+    // Some select-list items are evaluated after the sort. With OFFSET or set-returning calls they
+    // go below the limit, because they must also be evaluated for the rows that OFFSET skips.
+    // Otherwise they go above it, so that the limit stays directly above the sort, which allows a
+    // top-N sort.
     let input = if offset.is_some() || postponed.has_sets() {
         std::mem::take(&mut postponed).over(input)
     } else {

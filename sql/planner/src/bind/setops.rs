@@ -142,7 +142,8 @@ fn combine_arms(
     Ok(BoundQuery { input: Logical::SetOperation(Box::new(operation)), outputs })
 }
 
-/// The text locations of an arm's output columns.
+/// The text locations of the output columns of one operand of a set operation. If they are not
+/// known, returns the single location `otherwise`.
 pub fn item_locations(body: &ast::QueryBody, otherwise: u32) -> Vec<u32> {
     let mut body = body;
     loop {
@@ -160,7 +161,8 @@ pub fn item_locations(body: &ast::QueryBody, otherwise: u32) -> Vec<u32> {
     }
 }
 
-/// Returns the untyped literal or parameter that defines a column, if there is one.
+/// If the column `id` is defined by an untyped literal or parameter, returns that literal or
+/// parameter.
 pub fn literal(input: &Logical, id: ColumnId) -> Option<Expr> {
     limits::check();
     let (input, items) = match input {

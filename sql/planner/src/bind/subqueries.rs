@@ -17,8 +17,8 @@ use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
 use crate::logical::{Columns, Logical, Output, Subquery};
 use crate::walk::type_of;
 
-/// Binds a subquery in its own level. Also returns the outer values that it takes as
-/// parameters.
+/// Binds a subquery in a new query level. Also returns the values of the outer query that the
+/// subquery receives as parameters.
 fn bind_inner_query(
     binder: &mut Binder<'_>,
     query: &ast::Query,
@@ -177,7 +177,8 @@ fn bind_quantified_query(
         single => vec![single],
     };
     check_width(left.len(), bound.outputs.len(), location)?;
-    // The executor compares rows with a subquery only for IN and NOT IN.
+    // The executor can compare a row of several columns with a subquery only for IN and NOT IN. For
+    // other operators, move the comparison into the subquery.
     if left.len() > 1 && !matches!((operator, all), ("=", false) | ("<>" | "!=", true)) {
         return quantified_row_comparison(
             binder,
@@ -237,8 +238,9 @@ fn bind_quantified_query(
     Ok(make_subplan(&mut binder.columns, kind, bound, parameters, SqlType::new(oid::BOOL)))
 }
 
-/// Binds a row comparison such as `(a, b) < ALL (query)`. The subquery computes the comparison,
-/// and ANY or ALL tests its results for true.
+/// Binds a row comparison such as `(a, b) < ALL (query)`. The comparison is moved into the
+/// subquery, which then returns one boolean for each row. ANY or ALL tests whether these booleans
+/// are true.
 fn quantified_row_comparison(
     binder: &mut Binder<'_>,
     (left, operator, all): (Vec<Expr>, &str, bool),

@@ -72,8 +72,9 @@ pub(crate) fn bind_write_target(
     built
 }
 
-/// Replaces the scopes by one that has only the relation's row. Returns the row's first column,
-/// and the previous scopes for the caller to restore.
+/// Replaces the binder's scopes with a single scope that contains only a row of the relation.
+/// Returns the id of the row's first column, and the previous scopes, which the caller must
+/// restore.
 pub(crate) fn open_row_scope(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,
@@ -104,7 +105,8 @@ pub(super) fn row_item(
     })
 }
 
-/// The columns of a row. Virtual generated columns are expressions over the stored ones.
+/// The columns that a row of the relation brings into scope. A virtual generated column is
+/// represented by its expression over the stored columns.
 pub(super) fn row_columns(
     binder: &mut Binder<'_>,
     relation: &Relation,
@@ -120,8 +122,9 @@ pub(super) fn row_columns(
     if relation.live_columns().all(|column| column.generated != Generated::Virtual) {
         return Ok(columns);
     }
-    // Generation expressions neither see the statement's scope nor count as reads of its
-    // target.
+    // Bind the expressions of virtual generated columns in a scope of their own. They must not see
+    // the statement's other relations, and the columns that they use must not count as the
+    // statement reading its target table.
     let outer = std::mem::take(&mut binder.scopes);
     let written_row = std::mem::take(&mut binder.written_row);
     binder.scopes.push(Boundary::Open).columns.clone_from(&columns);
@@ -418,8 +421,8 @@ fn keys_referencing(
         } else {
             catalog.relation_by_oid(child_oid)
         };
-        // A partitioned referencing table has no rows; each of its partitions has its own copy
-        // of the key.
+        // Skip a referencing table that is partitioned. It has no rows itself, and each of its
+        // partitions has its own copy of the foreign key.
         let Some(child) = child.filter(|child| !child.is_partitioned()) else {
             continue;
         };
@@ -495,8 +498,8 @@ pub(super) fn bind_default(
         let sequence = constant(Datum::Oid(sequence), oid::REGCLASS);
         let mut next = call_by_name(binder, "nextval", vec![sequence], 0)?;
         if let Expr::Call(call) = &mut next {
-            // This extra argument, which SQL cannot pass, skips the privilege check on the
-            // sequence.
+            // For an identity column, pass an extra argument that makes `nextval` skip the
+            // privilege check on the sequence. SQL cannot pass this argument.
             call.arguments.push(constant(Datum::Bool(true), oid::BOOL));
         }
         return coerce_for_assignment(binder, next, ty, &column.name, 0);
@@ -523,7 +526,8 @@ pub(super) fn bind_default(
     coerce_for_assignment(binder, bound?, ty, &column.name, 0)
 }
 
-/// Converts the ids of plan columns, starting at `first`, to positions in the row.
+/// Rewrites the column references in `expr` from column ids to positions in a table's row. `first`
+/// is the id of the row's first column.
 pub fn shift_columns(expr: &mut Expr, first: ColumnId) {
     walk::replace(expr, &mut |part| match part {
         Expr::Column { index, ty } if *index >= first => {

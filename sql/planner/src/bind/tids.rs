@@ -1,5 +1,5 @@
-//! Comparisons with system columns. A `tid` that came from a client is first resolved to a row key
-//! (see [`types::tid`]).
+//! Binds comparisons with system columns such as `ctid`. A `tid` value that came from a client is
+//! first resolved to the storage key of its row (see [`types::tid`]).
 
 use types::{Datum, oid};
 
@@ -16,8 +16,8 @@ fn is_system_column(plan_columns: &Columns, id: ColumnId) -> bool {
 }
 
 /// Rewrites `xmin = pg_current_xact_id()::xid`, the usual test for whether this transaction wrote a
-/// row. Here `xmin` holds a version stamp, not a transaction id, so the id is replaced by the
-/// current transaction's stamp.
+/// row. In Quorate, `xmin` identifies a row version and is not a transaction id. So the id is
+/// replaced by the `xmin` value of the rows that the current transaction writes.
 pub(super) fn rewrite_xmin_comparison(plan_columns: &Columns, operands: &mut [Expr]) {
     let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && is_system_column(plan_columns, *index));
     if operands.iter().any(is_stamp) {

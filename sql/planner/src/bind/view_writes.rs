@@ -56,11 +56,12 @@ struct Layer {
     checked: bool,
 }
 
-/// A chain of views and the relation that receives the write: a table, or a view with an INSTEAD OF
-/// trigger.
+/// The target of a write through views: the nested views that the write passes through, and the
+/// relation that receives it. That relation is a table, or a view with an INSTEAD OF trigger.
 pub struct WritableView {
     pub base: Arc<Relation>,
-    /// The innermost view has `FROM ONLY table`.
+    /// Whether the innermost view selects from its table with `ONLY`, which excludes inheriting
+    /// tables.
     pub only: bool,
     /// The views between the statement and the base table, outermost first.
     layers: Vec<Layer>,
@@ -72,8 +73,9 @@ impl WritableView {
         self.layers.last().and_then(|layer| checked_role(&layer.view))
     }
 
-    /// For each view, outermost first: the role whose privileges apply to what it reads (`None` for
-    /// the current user), and the relation that it selects from.
+    /// For each view that the write goes through, outermost first, returns a role and the relation
+    /// that the view selects from. The role is the one whose privileges on that relation are
+    /// checked; `None` is the current user.
     fn steps(&self) -> impl Iterator<Item = (Option<types::Oid>, &Arc<Relation>)> {
         let below = self.layers.iter().skip(1).map(|layer| &layer.view).chain([&self.base]);
         self.layers.iter().map(|layer| checked_role(&layer.view)).zip(below)
@@ -87,7 +89,7 @@ pub struct ViewRow {
     layers: Vec<BoundLayer>,
 }
 
-/// Why a chain of views could not be bound.
+/// Why a write through a view, or through several nested views, could not be bound.
 enum LayerError {
     /// The view at position `layer` of the chain is not updatable, because its rows are computed,
     /// for example by an aggregate. `detail` is the error's DETAIL text.
@@ -142,8 +144,9 @@ impl ViewRow {
             .collect()
     }
 
-    /// The views' column defaults, outermost first, which is the order of precedence. A column
-    /// without a default uses that of its domain.
+    /// Collects the column defaults of the views that an INSERT goes through, outermost view first,
+    /// which is their order of precedence. If a view column has no default but its type is a domain
+    /// with one, the domain's default applies.
     pub fn defaults(&self, catalog: &dyn crate::CatalogView) -> SqlResult<ViewDefaults> {
         let mut defaults = Vec::new();
         for layer in self.layers.iter().rev() {
@@ -247,8 +250,8 @@ pub fn has_instead_trigger(view: &Relation, write: ViewWrite) -> bool {
     view.kind == RelationKind::View && view.triggers.iter().any(|trigger| trigger.is_instead(event))
 }
 
-/// Binds a view's rows as if they were a table's, for INSTEAD OF triggers. Their row keys are
-/// empty.
+/// Binds a scan of a view's rows as if the view were a table, for INSTEAD OF triggers. The rows
+/// have no storage keys, so their `ctid` column is empty.
 pub(super) fn scan_view_as_table(
     binder: &mut Binder<'_>,
     view: &Arc<Relation>,
@@ -335,9 +338,9 @@ pub(super) fn resolve_writable_view(
     }
 }
 
-/// For each view that the statement writes through, records that the view's owner (or the current
-/// user, with `security_invoker`) needs `access` on the written columns of the underlying relation.
-/// `positions` are column positions in the base table.
+/// Records the privileges that a write through views needs. For each view, its owner (or the
+/// current user, with `security_invoker`) needs `access` on the written columns of the relation
+/// that the view selects from. `positions` are column positions in the base table.
 pub(super) fn require_view_writes(
     binder: &mut Binder<'_>,
     through: &WritableView,
@@ -363,8 +366,9 @@ pub(super) fn require_view_writes(
     }
 }
 
-/// Whether the statement reads its target. If so, each view's role needs SELECT on the columns that
-/// the view uses.
+/// Returns whether the statement reads any column of the table or view that it writes to. If it
+/// does, and it writes through views, also records that each view's owner (or the current user,
+/// with `security_invoker`) needs SELECT on the columns that the view uses.
 pub(super) fn reads_target(
     binder: &mut Binder<'_>,
     through: Option<&WritableView>,
@@ -375,14 +379,14 @@ pub(super) fn reads_target(
         for (role, below) in through.steps() {
             binder.as_role(role, |binder| binder.privileges.require_rows(below));
         }
-        // The result is unused: binding the views' queries records which columns need SELECT.
+        // Bind the views' queries only for the side effect of recording which columns need SELECT.
         bind_view_row(binder, through, first)?;
     }
     Ok(reads)
 }
 
-/// Runs `run` as the role that accesses the view's base table. Without a view, the role is
-/// unchanged.
+/// Runs the closure with privileges checked as the role that accesses the view's base table,
+/// normally the view's owner. If `through` is `None`, the role is unchanged.
 pub(super) fn as_view_owner<T>(
     binder: &mut Binder<'_>,
     through: Option<&WritableView>,
@@ -391,8 +395,8 @@ pub(super) fn as_view_owner<T>(
     binder.as_role(through.map_or(binder.privileges.role(), WritableView::owner), run)
 }
 
-/// Rejects views with aggregate, window or set-returning calls, which only name resolution can
-/// detect.
+/// Rejects a write through a view whose select list has aggregate, window or set-returning calls.
+/// The syntax alone does not reveal these, so the view's query is bound here.
 fn reject_computed_rows(
     binder: &mut Binder<'_>,
     through: &WritableView,
@@ -431,7 +435,8 @@ fn bind_layers(
     first: ColumnId,
 ) -> Result<ViewRow, LayerError> {
     let role = binder.privileges.role();
-    // Columns that the view's query reads do not count as the statement reading its target.
+    // Set aside the tracking of the written row while binding the views' queries. The columns that
+    // a view reads must not count as the statement reading its target.
     let written_row = std::mem::take(&mut binder.written_row);
     let bound = binder
         .isolated(|binder| binder.stored_text(|binder| bind_each_layer(binder, through, first)));

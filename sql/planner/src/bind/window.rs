@@ -238,9 +238,9 @@ fn resolve_window_call(
     Ok((specification, (function, window)))
 }
 
-/// Projects window keys that are volatile or contain subqueries below the window nodes. Each
-/// key is used twice, for sorting and for finding partition boundaries, but must be evaluated
-/// and planned once.
+/// Moves each PARTITION BY or ORDER BY key that is volatile or contains a subquery into a
+/// projection below the window nodes. A key is used twice, for sorting and for finding partition
+/// boundaries, but must be planned and evaluated only once.
 pub(super) fn project_window_keys(
     plan_columns: &mut Columns,
     input: Logical,

@@ -16,11 +16,11 @@ use crate::walk;
 
 /// One node of the tree that is printed.
 pub struct Node<'p> {
-    /// The plan node whose output rows this EXPLAIN node reports. If filters or projections are
-    /// merged into this EXPLAIN node, it is the topmost of the merged plan nodes.
+    /// The plan node whose output rows this EXPLAIN node reports. EXPLAIN merges filters and
+    /// projections into the node below them; this is then the topmost of the merged plan nodes.
     pub plan: Option<&'p Plan>,
-    /// The plan node whose counters of storage reads and filtered rows this EXPLAIN node reports.
-    /// If several plan nodes are merged into this EXPLAIN node, it is the lowest of them.
+    /// The plan node from which this EXPLAIN node takes its counts of storage reads and filtered
+    /// rows. If several plan nodes are shown as this one EXPLAIN node, it is the lowest of them.
     pub reader: Option<&'p Plan>,
     pub name: String,
     /// The text that follows the node's name in the text format, such as `using i on t`.
@@ -28,10 +28,11 @@ pub struct Node<'p> {
     /// The fields that the structured formats (JSON, YAML, XML) show instead of `suffix`.
     pub facts: Vec<(&'static str, String)>,
     pub properties: Vec<(&'static str, String)>,
-    /// The partitions that the statement modifies, listed below the name.
+    /// The partitions that the statement modifies. EXPLAIN lists them below the node's name.
     pub targets: Vec<String>,
     pub estimate: Estimate,
-    /// The inputs, each with its optional heading in the text format (`CTE x`, `SubPlan 1`).
+    /// The node's inputs. Each may have a heading, such as `CTE x` or `SubPlan 1`, that the text
+    /// format prints above it.
     pub children: Vec<(Option<String>, Node<'p>)>,
     pub outputs: Vec<String>,
 }
@@ -88,7 +89,8 @@ struct Writer {
     ctes: Vec<String>,
     /// The subplans printed so far. Several expressions may share one subplan.
     subplans: Vec<*const Plan>,
-    /// The plan reads several tables, so column names are qualified.
+    /// Whether column names are printed with their table's name. This is the case if the plan reads
+    /// several tables.
     qualifies_columns: bool,
 }
 
@@ -169,7 +171,8 @@ impl Writer {
         node
     }
 
-    /// The node of a plan's operator, without the subqueries of its expressions.
+    /// Builds the EXPLAIN node for the plan's operator. The subqueries in the operator's
+    /// expressions are not included.
     fn operator_node<'p>(&mut self, plan: &'p Plan) -> Node<'p> {
         let estimate = plan.estimate;
         match &plan.operator {
@@ -570,7 +573,8 @@ impl Writer {
             node.properties.push(("Order By", distance));
         }
         if let Some(bitmap) = &scan.bitmap {
-            // The conditions of a bitmap scan use unqualified column names.
+            // Print the conditions of a bitmap scan with column names that are not qualified by
+            // their table.
             let names: Vec<String> = scan
                 .columns
                 .iter()
@@ -638,7 +642,7 @@ fn joined(mut terms: Vec<String>, separator: &str) -> Option<String> {
     if terms.len() > 1 { Some(format!("({})", terms.join(separator))) } else { terms.pop() }
 }
 
-/// The partitions that an UPDATE or DELETE reads, with their names in the statement.
+/// The partitions that an UPDATE or DELETE scans, each with its alias, as EXPLAIN lists them.
 fn written_partitions(target: &Target, input: &Plan) -> Vec<String> {
     fn scans<'p>(plan: &'p Plan, found: &mut Vec<&'p Scan>) {
         limits::check();

@@ -26,7 +26,8 @@ pub struct Access {
     /// position in a row.
     pub ranges: Vec<IndexRange>,
     pub direction: Direction,
-    /// Conditions that the range does not guarantee.
+    /// The conditions that the index ranges do not enforce, and that must still be checked for each
+    /// row.
     pub rest: Vec<Expr>,
     pub order: Vec<SortKey>,
     pub estimate: Estimate,
@@ -36,13 +37,14 @@ pub struct Access {
     /// Whether the conditions fix every column of a unique index to one value, so that at most one
     /// row matches.
     pub unique: bool,
-    /// The rows in the ranges, before the other conditions are applied.
+    /// The estimated number of rows in the index ranges, before the remaining conditions filter
+    /// them.
     pub read: f64,
     /// The bitmap of a bitmap scan; `None` for other access paths.
     pub bitmap: Option<BitmapAccess>,
 }
 
-/// Rows and pages of a table before any condition.
+/// The estimated row count and page count of the whole table.
 pub fn table_size(planner: &Planner<'_>, table: &Table) -> (f64, f64) {
     // Ignore statistics that show an empty table. Such a table, often a queue, may be filled at any
     // moment.
@@ -118,9 +120,9 @@ pub fn access_paths(
             let whole = (found[0].estimate, pages);
             let mut access =
                 index_access(planner, (of, position), search, &terms, index_only, whole);
-            // A lookup by a unique key is a point read, so it must win over a scan even of a
-            // tiny table. It also leaves a smaller read set to conflict on (`SERIALIZABLE`,
-            // refreshed snapshots).
+            // A lookup by a unique key is a point read, so cap its cost below that of a scan, even
+            // of a tiny table. It also reads fewer rows, so it causes fewer conflicts where reads
+            // are checked: under `SERIALIZABLE`, and when a snapshot is refreshed.
             if access.unique && extra.is_empty() {
                 let bound = scan_cost * 0.9;
                 access.estimate.startup_cost = access.estimate.startup_cost.min(bound);
@@ -174,8 +176,8 @@ fn index_access(
         read.min(pages.max(read * 0.5)) * settings.random_page * 0.75
             + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
     };
-    // For each distinct value of its skipped columns, a skip scan makes two lookups: one to find
-    // the value, and one to open the range under it.
+    // A skip scan makes two lookups for each distinct value of the skipped columns: one to find the
+    // value, and one to seek to the wanted range among the entries with that value.
     let startup = 0.15 + search.skips * 2.0 * lookup_cost(false, true, 0.0);
     let mut total = startup
         + settings.random_page * 0.5
@@ -266,8 +268,9 @@ fn width_of(planner: &Planner<'_>, table: &Table, needed: &dyn Fn(ColumnId) -> b
         .sum()
 }
 
-/// Whether an index-only scan can return all needed columns exactly. Some key encodings lose
-/// the difference between equal values.
+/// Whether an index-only scan of the index at `position` can return all needed columns. A key
+/// column does not count if its encoding loses the difference between equal values, such as 1.0 and
+/// 1.00.
 fn covers(
     catalog: &dyn CatalogView,
     table: &Table,
@@ -299,8 +302,8 @@ fn covers(
     })
 }
 
-/// The order of the scan's rows, after the first `skip` key columns. Without an index it is the
-/// primary key's order.
+/// The sort order in which a scan of the index returns its rows, ignoring the first `skip` key
+/// columns. If `index` is `None`, this is the order of the primary key.
 fn index_order(
     planner: &Planner<'_>,
     table: &Table,

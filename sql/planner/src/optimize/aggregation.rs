@@ -29,8 +29,9 @@ pub(super) fn plan_groups(
     aggregation: Aggregation,
     need: &Need,
 ) -> SqlResult<Physical> {
-    // Use the parent's preferred order only if it wants just the first rows. Otherwise sort in the
-    // order of the GROUP BY keys, which an index is more likely to provide.
+    // Sort the input in the order that the parent node prefers only if the parent reads just the
+    // first rows. Otherwise use the order of the GROUP BY keys, which an index is more likely to
+    // provide.
     let wanted = if need.limit.is_some() { &need.order[..] } else { &[] };
     let (order, serves) = input_order(planner, &aggregation, wanted).unwrap_or_default();
     let key_order: Vec<SortKey> = order.iter().map(|(_, key)| key.clone()).collect();
@@ -53,8 +54,8 @@ pub(super) fn plan_groups(
     let sorted = !key_order.is_empty() && {
         let presorted = planner.presorted(&planned, &key_order);
         let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
-        // Do not choose sorting just to stop early if a key is volatile, because the sort would
-        // evaluate that key a second time.
+        // A sort lets a LIMIT above stop early. Do not sort for that reason alone if a grouping key
+        // is volatile, because the sort would evaluate that key a second time.
         let is_volatile = keys.iter().any(|key| walk::is_volatile(&key.1));
         presorted.is_complete()
             || stops_early && !is_volatile

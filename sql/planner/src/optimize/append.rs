@@ -1,5 +1,5 @@
-//! Plans the inputs of a UNION ALL or the partitions of a table: one after the other, or merged in
-//! a wanted order.
+//! Plans Append and Merge Append, for the inputs of a UNION ALL or the partitions of a table.
+//! Append reads the inputs one after the other; Merge Append merges them in a wanted order.
 
 use types::SqlResult;
 
@@ -11,8 +11,8 @@ use crate::logical::{ColumnId, Logical};
 use crate::partitions::Pruning;
 use crate::plan::{Estimate, Operator};
 
-/// Plans an Append or a Merge Append. Each input comes with its columns that correspond to
-/// `columns`.
+/// Plans an Append or a Merge Append. `columns` are the output columns. Each input is paired with
+/// its own columns, in the same order.
 pub(super) fn plan_append(
     planner: &mut Planner<'_>,
     inputs: Vec<(Logical, Vec<ColumnId>)>,
@@ -36,9 +36,9 @@ pub(super) fn plan_append(
         }
         planned.push((input, own, inner.order));
     }
-    // Use a Merge Append only if few rows have to be sorted for it. Under a limit, one sort above
-    // the Append keeps only the first rows, whereas a sort of each input would keep all of its
-    // rows.
+    // Use a Merge Append only if no input needs a full sort or, under a LIMIT, if at most half of
+    // the rows do. Otherwise one sort above an Append is better: under a LIMIT it keeps only the
+    // first rows, whereas a sort of each input would keep all of its rows.
     let merges = !need.order.is_empty()
         && !planner.settings.is_reference
         && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);

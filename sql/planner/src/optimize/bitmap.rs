@@ -20,7 +20,8 @@ use crate::plan::{BitmapSource, Estimate, IndexRange};
 use crate::walk;
 use protocol::storage::Direction;
 
-/// The bitmap of an access path. Its conditions still refer to column ids.
+/// The index searches of a candidate bitmap scan. Its conditions still refer to columns by id, not
+/// by position in a row.
 #[derive(Clone)]
 pub struct BitmapAccess {
     pub source: BitmapSource,
@@ -59,8 +60,8 @@ fn swapped(operator: &str) -> Option<&'static str> {
     })
 }
 
-/// Returns the cheapest bitmap scan over a combination of indexes. `plain` holds the access paths
-/// without a bitmap, starting with the sequential scan.
+/// Returns the cheapest bitmap scan over a combination of indexes. `plain` holds the table's other
+/// access paths, starting with the sequential scan.
 pub(super) fn bitmap_access(
     planner: &Planner<'_>,
     table: &Table,
@@ -94,8 +95,8 @@ pub(super) fn bitmap_access(
             })
         }));
     }
-    // Start with the most selective source, and add each further one that lowers the total
-    // cost.
+    // Start with the most selective index search, and add each further search to the bitmap if that
+    // lowers the total cost.
     found.sort_by(|left, right| estimate(left).rows.total_cmp(&estimate(right).rows));
     let (mut sources, mut recheck) = (Vec::new(), Vec::<Expr>::new());
     let mut chosen: Option<(f64, Estimate)> = None;
@@ -231,8 +232,8 @@ fn bitmap_source(
     }
 }
 
-/// Finds the most selective B-tree index ranges for `side`, one branch of an OR. The ranges may
-/// also use the table's other conditions, `terms`.
+/// Finds the most selective B-tree index ranges for `side`, which is one branch of an OR. The
+/// ranges may also use `terms`, the table's conditions outside that OR.
 fn ranges_of_side(
     planner: &Planner<'_>,
     table: &Table,
@@ -293,9 +294,9 @@ fn index_estimate(settings: &Settings, kept: f64, lookups: f64, pages: f64) -> E
     Estimate { startup_cost: 0.0, total_cost: total, rows: kept, width: 0 }
 }
 
-/// The total cost: the index searches, then the rows in storage order. As in PostgreSQL, the
-/// cost per page falls as more of the table is read. Mackert and Lohman's formula gives the
-/// number of pages.
+/// The total cost of a bitmap scan: searching the indexes, then fetching the rows in storage order.
+/// As in PostgreSQL, Mackert and Lohman's formula gives the number of pages fetched, and the cost
+/// per page falls as more of the table is read.
 fn heap_cost(settings: &Settings, index: &Estimate, pages: f64, terms: usize) -> f64 {
     let rows = index.rows;
     let read = (2.0 * pages * rows / (2.0 * pages + rows)).min(pages).max(1.0);
@@ -307,14 +308,15 @@ fn heap_cost(settings: &Settings, index: &Estimate, pages: f64, terms: usize) ->
         + rows * (settings.cpu_row + terms as f64 * settings.cpu_operator)
 }
 
-/// The number of index entries to look up; `None` if the index cannot narrow the condition.
+/// Estimates the number of lookups in an inverted index that a condition with this operator and
+/// argument needs. Returns `None` if the index cannot exclude any rows for it.
 fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64> {
     fn count(query: &EntryQuery) -> f64 {
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
             EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
-            // A query on range values searches one key range for each size class into which the
-            // index groups ranges by length. Most classes are empty, so each key range counts as a
+            // The index groups range values into classes by their length, and a query searches one
+            // key range in each class. Most classes are empty, so count each key range as a
             // fraction of a lookup.
             EntryQuery::Between(..) => 0.25,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
@@ -329,7 +331,7 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
     }
 }
 
-/// The condition that a bitmap source evaluates.
+/// The condition that an index search, or an AND or OR of such searches, implements.
 fn condition(source: &BitmapSource) -> Expr {
     let all = |parts: &[BitmapSource]| parts.iter().map(condition).collect();
     match source {
@@ -341,7 +343,7 @@ fn condition(source: &BitmapSource) -> Expr {
     }
 }
 
-/// The estimate of a bitmap source.
+/// The estimated rows and cost of an index search, or of an AND or OR of such searches.
 pub fn estimate(source: &BitmapSource) -> Estimate {
     match source {
         BitmapSource::Index { estimate, .. } | BitmapSource::Ranges { estimate, .. } => *estimate,
@@ -358,7 +360,8 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
         total.rows = match (place, all) {
             (0, _) => part.rows,
             (_, false) => total.rows + part.rows,
-            // If the table's size is known, the conditions are assumed to be independent.
+            // For an AND of index searches, assume that their conditions are independent if the
+            // table's size is known. Otherwise use the smaller row count.
             (_, true) if table_rows < f64::MAX => {
                 (total.rows * part.rows / table_rows.max(1.0)).max(1.0)
             }
@@ -368,8 +371,8 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
     total
 }
 
-/// Whether the term overlaps with a `known` condition, so that their selectivities are not
-/// independent.
+/// Whether the condition `term` repeats one of the `known` conditions, or shares a column with one
+/// where either is an OR. Their selectivities are then not independent.
 fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     let columns = |expr: &Expr| {
         let mut found = BTreeSet::new();

@@ -79,9 +79,9 @@ fn or(terms: impl Iterator<Item = Expr>) -> Expr {
     Expr::Or(flat.collect())
 }
 
-/// Matches a comparison of a predicate with TRUE or FALSE by `=` or `<>`, such as `(a < b) = true`.
-/// Returns the predicate's argument position, and true if the comparison is equivalent to the
-/// predicate, false if to its negation.
+/// Matches a comparison of a boolean test with TRUE or FALSE by `=` or `<>`, such as `(a < b) =
+/// true`. Returns which operand (0 or 1) is the test, and a flag. The flag is true if the
+/// comparison is equivalent to the test, and false if it is equivalent to the test's negation.
 fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
     let (left, kind, right) = comparison(condition)?;
     let (position, operand, truth) = match (left, right) {
@@ -93,8 +93,9 @@ fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
         .then_some((position, truth == (kind == Comparison::Equal)))
 }
 
-/// Whether a boolean expression is computed by a test, such as a comparison. A boolean column is
-/// not: for it, `flag = true` is already the form that indexes, partitions and statistics use.
+/// Whether a boolean expression is a test, such as a comparison, so that `test = true` should be
+/// simplified. A plain boolean column does not count: `flag = true` is already the form that
+/// indexes, partitions and statistics use.
 fn is_predicate(value: &Expr) -> bool {
     matches!(value, Expr::Call(call) if operator_name(call.function.oid).is_some())
         || matches!(

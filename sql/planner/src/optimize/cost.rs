@@ -1,10 +1,11 @@
-//! Cost parameters: PostgreSQL's, with a round trip to storage for each batch of look-ups.
+//! The parameters of the cost model. They are PostgreSQL's, plus the cost of a round trip to
+//! storage for each batch of lookups.
 
 /// The size of a page in the cost model, the same as PostgreSQL's.
 pub const PAGE_BYTES: f64 = 8_192.0;
 /// Pages assumed for a table that was never analyzed.
 pub const DEFAULT_PAGES: f64 = 10.0;
-/// Left rows of an index join that are looked up together.
+/// The number of left rows whose matches an index join looks up in one batch.
 pub const LOOKUP_BATCH: f64 = 256.0;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,8 +27,8 @@ pub struct Settings {
     pub sort: bool,
     pub hash_aggregate: bool,
     pub materialize: bool,
-    /// `quorate.reference_plan`: the query runs as it is written, with full scans, nested loops and
-    /// sorts.
+    /// The setting `quorate.reference_plan`. If it is on, the query is not optimized: it runs as it
+    /// is written, with full scans, nested loops and sorts.
     pub is_reference: bool,
 }
 

@@ -1,13 +1,14 @@
-//! Correlated aggregates as joins.
+//! Rewrites correlated aggregate subqueries as joins.
 //!
 //! `x < (SELECT avg(y) FROM t WHERE t.k = outer.k)` computes the aggregate once per outer row.
 //! Without an index on `k`, it is cheaper to compute all groups once, by an outer join with `SELECT
-//! k, avg(y) … GROUP BY k`. An outer row without a group gets NULL, as these aggregates return for
-//! no rows; `count` is coalesced to 0.
+//! k, avg(y) … GROUP BY k`. An outer row without a group gets NULL, which is what these aggregates
+//! return for no rows; `count` is coalesced to 0.
 //!
-//! A group that matches no outer row must not fail the query. So conditions that may fail become
-//! the aggregates' FILTER, the aggregation marks the groups that fail, and an outer row that
-//! matches such a group runs the original subquery.
+//! An error in a group that matches no outer row must not fail the query. So conditions that may
+//! raise an error are moved into the aggregates' FILTER clauses, and the aggregation marks a group
+//! as failed instead of raising its error. An outer row that matches a failed group runs the
+//! original subquery.
 
 use types::{Datum, SqlType, oid};
 
@@ -46,7 +47,8 @@ const NULL_FOR_EMPTY_INPUT: &[&str] = &[
 /// joined result.
 pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
     match expr {
-        // A subquery in a conditionally evaluated branch is not decorrelated.
+        // Do not turn a subquery inside CASE, COALESCE or OR into a join, because it may be
+        // evaluated for only some rows.
         Expr::Case { .. } | Expr::Coalesce { .. } | Expr::Or(_) => {}
         Expr::SubPlan(plan) => {
             if let Some(value) = joined(plan, current, columns) {
@@ -99,9 +101,9 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
     Some(value)
 }
 
-/// Matches a correlated scalar subquery that consists of an aggregation with projections above it.
-/// Returns a copy of the aggregation with its parameters replaced by the outer columns, and the
-/// subquery's result as an expression over the aggregates.
+/// Matches a correlated scalar subquery that computes aggregates, such as `(SELECT avg(y) + 1 FROM
+/// t WHERE t.k = outer.k)`. Returns a copy of its aggregation, which refers to the outer columns
+/// instead of to parameters, and the subquery's result as an expression over the aggregates.
 fn plain_aggregate(
     plan: &SubPlan,
     is_outer: &dyn Fn(ColumnId) -> bool,
@@ -172,9 +174,9 @@ fn group_by(
             .into_iter()
             .position(|(inner, outer)| is_correlation(inner, outer))?;
         let inner = &call.arguments[side];
-        // Grouping evaluates the key for all inner rows. If the key may fail, that is allowed only
-        // if the original subquery evaluates it for all rows too, which requires that no other
-        // condition precedes it.
+        // Grouping evaluates the key for all rows of the subquery. If the key may raise an error,
+        // do the rewrite only if the original subquery also evaluates it for all rows, that is, if
+        // no other condition can precede it.
         if may_fail(inner)
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {
@@ -193,9 +195,9 @@ fn group_by(
     Some(on)
 }
 
-/// If evaluating the aggregation may raise an error, rewrites it to mark the affected group as
-/// failed instead of aborting the statement. Returns `None` if an error could occur outside any
-/// group, or if the statement could not continue after the error.
+/// Keeps an error in one group of the aggregation from aborting the statement: if the aggregation
+/// may raise an error, it is rewritten to mark the affected group as failed. Returns `None` if an
+/// error could occur outside any group, or if the statement could not continue after the error.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
@@ -230,8 +232,8 @@ fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     }
 }
 
-/// Rewrites an equality so that both operands are in one type family. An outer row can then equal
-/// the key of at most one group.
+/// Rewrites an equality so that its operands have types that compare without conversion (one type
+/// family). An outer row can then equal the key of at most one group of the subquery.
 fn in_one_family(equality: &Call) -> Option<Call> {
     if Family::of_operator(&equality.function).is_some() {
         return Some(equality.clone());

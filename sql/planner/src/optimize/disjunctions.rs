@@ -11,7 +11,7 @@ use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical};
 use crate::walk::{self, conjuncts, same};
 
-/// An OR with more branches is not rewritten.
+/// The largest number of branches that an OR may have for this module to rewrite it.
 const MAXIMUM_BRANCHES: usize = 32;
 
 /// Factors the common terms out of each OR in a conjunction.
@@ -43,10 +43,10 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    // A term that all branches share, but that may raise an error, is factored out of the OR only
-    // if all terms before it are too, because those terms may prevent the error. Otherwise it stays
-    // in the branches. If it is an equality, it is also repeated after the OR, where it can still
-    // be a join or index key.
+    // Factor out of the OR the conditions that all branches share. A shared condition that may
+    // raise an error is factored out only if all conditions before it are too, because those may
+    // prevent the error. Otherwise it stays in the branches; if it is an equality, a copy is also
+    // added after the OR, where it can still serve as a join or index key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
@@ -99,8 +99,9 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     for branch in branches {
         let mut terms = Vec::new();
         conjuncts(branch.clone(), &mut terms);
-        // Keep only the terms that use just this side and cannot raise an error. A term that can
-        // might rely on a term of the other side to exclude the failing rows.
+        // Keep only the conditions that use just this side of the join and cannot raise an error. A
+        // condition that can raise one might rely on a condition of the other side to exclude the
+        // rows for which it fails.
         terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
         match terms.len() {
             0 => return None,

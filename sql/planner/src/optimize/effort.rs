@@ -36,7 +36,7 @@ const TRIVIAL_VALUES: usize = 16;
 pub enum Effort {
     /// Small, bounded work: a look-up by a unique key, or a few rows of VALUES.
     Trivial,
-    /// Any amount of work, but no waiting and no user-defined function.
+    /// Any amount of work, but the statement never waits and calls no user-defined function.
     SelfContained,
     /// Any other work, including that of plan operators that this module does not classify.
     General,
@@ -117,7 +117,8 @@ fn of_checks(of_views: &[Check], of_policies: &[PolicyCheck]) -> Effort {
     of_all(of_views.chain(of_policies.iter().map(|check| &check.condition)))
 }
 
-/// Classifies the work of writing one row to the table.
+/// Classifies how much work or waiting it takes to write one row to the table, including its
+/// constraints and triggers.
 fn of_target(target: &Target) -> Effort {
     if !target.incoming.is_empty()
         || !target.relation.triggers.is_empty()
@@ -135,7 +136,8 @@ fn of_target(target: &Target) -> Effort {
     ])
 }
 
-/// Classifies the work of evaluating a scan's expressions, regardless of how many rows it reads.
+/// Classifies how much work or waiting the evaluation of a scan's expressions involves, regardless
+/// of how many rows the scan reads.
 fn of_scan_expressions(scan: &Scan) -> Effort {
     if scan.bitmap.is_some() || scan.nearest.is_some() {
         return Effort::General;
@@ -154,8 +156,9 @@ pub fn is_unique_lookup(scan: &Scan) -> bool {
         })
 }
 
-/// Classifies the work of reading only the first few rows of a plan. Returns `None` if the plan may
-/// discard rows that it reads, other than by skipping locked rows.
+/// Classifies how much work it takes to read only the first few rows of a plan. Returns `None` if
+/// the plan may discard rows that it reads, because it may then read many. Skipping locked rows
+/// does not count as discarding.
 fn of_first_rows(plan: &Plan) -> Option<Effort> {
     match &plan.operator {
         Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),

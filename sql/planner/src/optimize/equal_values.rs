@@ -1,8 +1,9 @@
-//! Carries a known value across a join's equality: with `a.id = 5`, `b.a_id = a.id` becomes `b.a_id
-//! = 5`.
+//! Propagates a known value across a join's equality: given `a.id = 5`, the join condition `b.a_id
+//! = a.id` becomes `b.a_id = 5`.
 //!
-//! The second table can then be searched, pruned and ordered by itself. Only equalities within one
-//! type family count, because no others are transitive.
+//! Index searches, partition pruning and ordering of `b` can then use the condition without the
+//! join. This applies only to equalities within one type family (types that compare without
+//! conversion), because other equalities are not transitive.
 
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};

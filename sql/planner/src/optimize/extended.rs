@@ -27,7 +27,8 @@ struct ConstantCondition {
     is_equality: bool,
 }
 
-/// The conditions on one relation, with its statistics.
+/// The conditions that compare the columns of one relation with constants, together with the
+/// relation's statistics.
 struct RelationConditions {
     statistics: Arc<Statistics>,
     decided: Vec<ConstantCondition>,
@@ -144,17 +145,17 @@ fn decisive<'v>(
     sum
 }
 
-/// Adds the selectivity within the MCV list to an estimate for the rows outside the list. That
-/// estimate assumes independent columns, and is capped at the fraction of rows that the list does
-/// not cover.
+/// Combines two selectivities: `mcv`, for the rows that the list of most common values (MCV)
+/// covers, and an estimate for all other rows. The second estimate assumes independent columns, and
+/// is capped at the fraction of rows that the list does not cover.
 fn combined(mcv: f64, independent_mcv: f64, total: f64, simple: f64) -> f64 {
     let other = (simple - independent_mcv).clamp(0.0, 1.0).min((1.0 - total).max(0.0));
     (mcv + other).clamp(0.0, 1.0)
 }
 
 impl Estimator<'_> {
-    /// The joint selectivity of the terms that extended statistics cover, and a flag for each term
-    /// that is covered.
+    /// Applies extended statistics to the conditions in `terms`. Returns the joint selectivity of
+    /// the conditions that the statistics cover, and for each condition whether it is covered.
     pub fn together(&self, terms: &[Expr]) -> (f64, Vec<bool>) {
         let mut done = vec![false; terms.len()];
         if terms.len() < 2 && !matches!(terms, [Expr::Or(_)]) {
@@ -309,9 +310,10 @@ impl Estimator<'_> {
                 kept.iter().find(|known| known.0 == *column).map_or(1.0, |known| known.1)
             };
             let (first, second) = (from.iter().map(of).product::<f64>(), of(to));
-            // Estimate the probability that the condition on `to` holds given those on `from`. In
-            // rows that follow the functional dependency, it holds whenever they do, unless it is
-            // the more selective one. In the other rows it is independent of them.
+            // Estimate the probability that the condition on column `to` holds, given that the
+            // conditions on the columns `from` hold. The fraction `degree` of the rows follows the
+            // functional dependency. In those rows the condition on `to` is implied, unless it is
+            // more selective than the conditions on `from`. In the other rows it is independent.
             let implied = if first <= second { 1.0 } else { second / first };
             let conditional = degree * implied + (1.0 - degree) * second;
             kept.iter_mut().filter(|known| known.0 == *to).for_each(|known| known.1 = conditional);
@@ -334,8 +336,9 @@ impl Estimator<'_> {
             if walk::is_volatile(key) {
                 return self.rows.max(1.0);
             }
-            // Assume that an expression yields as many groups as the columns that it uses, and
-            // collect those columns by table reference.
+            // Assume that grouping by an expression yields as many groups as grouping by the
+            // columns that it uses. Collect those columns, in one list for each occurrence of a
+            // table in the query.
             walk::columns(key, &mut |id| {
                 let of = self.instance(id).map(|(instance, _)| instance);
                 let same = |used: &Vec<ColumnId>| {
@@ -355,7 +358,8 @@ impl Estimator<'_> {
         product.ceil().min(self.rows.max(1.0)).max(1.0)
     }
 
-    /// The number of groups for columns that all belong to one table reference.
+    /// Estimates the number of groups that GROUP BY forms for these columns, which must all come
+    /// from one occurrence of a table.
     fn groups_of_table(&self, mut left: Vec<ColumnId>) -> f64 {
         let tuples = self.table_rows(left[0]);
         let (mut product, mut largest, mut count) = (1.0, 1.0f64, 0);
@@ -370,14 +374,16 @@ impl Estimator<'_> {
         }
         left.iter().for_each(|id| take(self.distinct(*id)));
         let Some(tuples) = tuples else { return product };
-        // Columns are often correlated: cap their combinations at a tenth of the rows, unless one
-        // column alone has more values.
+        // Columns are often correlated. So assume that several columns have at most one distinct
+        // combination per ten rows, unless one of the columns alone has more distinct values than
+        // that.
         let most = if count > 1 { (tuples * 0.1).max(largest).min(tuples) } else { tuples };
         let mut groups = product.min(most);
         let rows = self.rows.min(tuples);
         if rows < tuples {
-            // Keep only the groups that are expected to have a row left after filtering (a
-            // simplified form of Yao's formula, for randomly chosen rows).
+            // Reduce the group count to the groups that are expected to have a row left after
+            // filtering. This is a simplified form of Yao's formula, which assumes that the filter
+            // picks rows at random.
             groups *= 1.0 - ((tuples - rows) / tuples).powf(tuples / groups);
         }
         cost::whole_rows(groups)

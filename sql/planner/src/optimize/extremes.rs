@@ -1,7 +1,7 @@
-//! Plans `min`, `max`, `bool_and` and `bool_or` without GROUP BY as reads of the first row in an
-//! index's order.
+//! Plans `min`, `max`, `bool_and` and `bool_or` without GROUP BY by reading only the first row of
+//! an index.
 //!
-//! The aggregate stays above that row, so that an empty input gives NULL.
+//! The aggregate node is kept above that one-row scan, so that an empty input gives NULL.
 
 use types::{Datum, SqlResult, SqlType, oid};
 
@@ -43,8 +43,8 @@ pub(super) fn extreme_probes(
         let operand = Box::new(key.expression.clone());
         let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
         let fraction = 1.0 / size(planner, &input).0;
-        // The filter above removes NULLs, so an index serves with either NULLS FIRST or NULLS LAST.
-        // Try both orders.
+        // The query filters out NULLs before this sort, so an index works whether it has NULLS
+        // FIRST or NULLS LAST. Try both orders.
         let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
         let costs = orders.into_iter().filter_map(|key| {
             Some((first_rows_cost(planner, &input, std::slice::from_ref(&key), fraction)?, key))
@@ -66,8 +66,8 @@ pub(super) fn extreme_probes(
     (budget > 0.0).then_some(probes)
 }
 
-/// For `min`, `max` and the boolean aggregates: the sort key under which the first value is the
-/// aggregate's result.
+/// For `min`, `max`, `bool_and` and `bool_or`, returns a sort key such that the first value in that
+/// order is the aggregate's result.
 fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
     let descending = match &*call.function.name {
         "min" | "bool_and" | "every" => false,
@@ -85,8 +85,8 @@ fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
     is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
 }
 
-/// Plans the `probes`, which are aggregations that each read one row for a `min` or `max`, and
-/// cross-joins their single-row results.
+/// Plans an aggregation that was split into `probes`: one small aggregation for each `min` or `max`
+/// call, which reads a single row. Their one-row results are cross-joined.
 pub(super) fn plan_extremes(
     planner: &mut Planner<'_>,
     probes: Vec<Aggregation>,
@@ -116,7 +116,7 @@ pub(super) fn plan_extremes(
     Ok(joined.expect("there is a probe for each of at least one aggregate"))
 }
 
-/// Whether the tree only filters and projects rows of tables.
+/// Whether the tree consists only of table scans, filters, projections and set operations.
 fn is_scan(node: &Logical) -> bool {
     limits::check();
     match node {
@@ -125,8 +125,8 @@ fn is_scan(node: &Logical) -> bool {
         | Logical::Project { input, .. }
         | Logical::Barrier { input } => is_scan(input),
         Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
-        // Any other input does not qualify for reading just its first row, so the aggregate reads
-        // all of it.
+        // For any other kind of node, `min` and `max` are not computed from just the first row; the
+        // aggregate reads the whole input.
         _ => false,
     }
 }

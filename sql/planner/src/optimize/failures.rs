@@ -12,7 +12,8 @@ use crate::expression::{Call, Cast, Expr, SubPlanKind};
 use crate::logical::ColumnId;
 use crate::walk;
 
-/// Whether the values of the columns in `of` can make the expression fail.
+/// Whether the expression can raise an error that depends on the value of a column for which `of`
+/// returns true.
 pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
@@ -35,8 +36,8 @@ pub fn may_fail(expr: &Expr) -> bool {
     may_fail_for(expr, &|_| true)
 }
 
-/// The conjunction of the terms, with those that cannot fail first. The others keep their order,
-/// because one may guard the next.
+/// Combines the conditions with AND, putting those that cannot raise an error first. The others
+/// keep their order, because one may exclude the rows for which the next would fail.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     let is_risky = |part: &Expr| !is_total(part) || matches!(part, Expr::SubPlan(_));
     if terms.len() > 1 {
@@ -96,8 +97,9 @@ fn is_total(expr: &Expr) -> bool {
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
         | Expr::AnyAll { function, .. } => is_comparison(function),
-        // A subquery without parameters does not depend on the row, so moving it to other rows
-        // cannot cause a new error. Only the comparisons with its rows need checking.
+        // Of all subqueries, count only an uncorrelated IN, ANY or ALL as unable to fail. Its rows
+        // do not depend on the outer row, so evaluating it for other rows cannot cause a new error,
+        // provided that its comparisons cannot fail.
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Quantified { tests, .. } => {
                 plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))
@@ -137,8 +139,8 @@ fn is_total_call(call: &Call) -> bool {
         return true;
     }
     match (operator_name(function.oid), &*function.arguments) {
-        // A pattern match fails only if the pattern is malformed. With a constant pattern, the
-        // outcome does not depend on the row.
+        // A pattern match raises an error only if the pattern is malformed. With a constant
+        // pattern, whether it fails does not depend on the row.
         (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
             call.arguments.last().is_some_and(walk::is_constant)
         }

@@ -12,9 +12,9 @@ use crate::logical::ColumnId;
 use crate::plan::{Operator, Plan};
 use crate::walk;
 
-/// A stack with one frame for each right join input that is being planned to run once per left row,
-/// innermost last. A frame lists the outer columns that the input uses, with their execution
-/// parameter slots.
+/// Tracks the outer columns used by the right side of a join that runs once per left row. Such
+/// joins can nest, so this is a stack with one frame for each right side being planned, innermost
+/// last. A frame lists the outer columns, each with the parameter slot that passes its value.
 #[derive(Default)]
 pub(super) struct OuterReferences {
     frames: Vec<Vec<(ColumnId, ExecParameter)>>,
@@ -26,7 +26,8 @@ impl OuterReferences {
         self.frames.push(Vec::new());
     }
 
-    /// The outer columns that were used since the matching [`Self::open_frame`], with their slots.
+    /// Stops collecting the outer columns that a join's right input refers to. Returns the columns
+    /// used since the matching [`Self::open_frame`], each with its parameter slot.
     pub(super) fn close_frame(&mut self) -> Vec<(ColumnId, ExecParameter)> {
         self.frames.pop().unwrap_or_default()
     }
@@ -129,8 +130,8 @@ impl Planner<'_> {
                     if plan.parameters.is_empty() {
                         self.init_plans.0.insert(id, Arc::clone(&plan.plan));
                     }
-                    // Put the logical subquery back: if it has parameters, each copy of the
-                    // expression is planned separately.
+                    // Put the unplanned subquery back, because other copies of this expression may
+                    // need it: if it has parameters, each copy is planned separately.
                     self.columns.subqueries[id] = Some(crate::logical::Subquery {
                         input: backup,
                         columns: subquery.columns,

@@ -1,5 +1,5 @@
-//! Constant folding: calls of immutable functions over constants, and the logic around TRUE, FALSE
-//! and NULL.
+//! Constant folding: evaluates immutable functions whose arguments are constants, and simplifies
+//! boolean expressions that contain TRUE, FALSE or NULL.
 
 use functions::{EvalContext, FunctionBody, FunctionKind, Volatility, apply_cast};
 use types::{Datum, SqlType, oid};
@@ -11,7 +11,8 @@ fn boolean(value: Option<bool>) -> Expr {
     Expr::Constant { value: value.map_or(Datum::Null, Datum::Bool), ty: SqlType::new(oid::BOOL) }
 }
 
-/// The value of a boolean constant: `Some(None)` is NULL.
+/// Returns the value of a boolean constant, with `Some(None)` for NULL. Returns `None` for any
+/// other expression.
 pub fn truth(expr: &Expr) -> Option<Option<bool>> {
     match expr {
         Expr::Constant { value: Datum::Bool(value), .. } => Some(Some(*value)),
@@ -214,8 +215,9 @@ fn compare_as_dates(expr: &mut Expr) {
     call.arguments[1] = Expr::Constant { value: Datum::Date(day), ty: SqlType::new(oid::DATE) };
 }
 
-/// Simplifies AND or OR: flattens nested ones, drops the neutral constant, and reduces to the
-/// absorbing constant if there is one.
+/// Simplifies an AND or OR. Flattens nested operations of the same kind, and drops TRUE from an AND
+/// and FALSE from an OR. An AND that contains FALSE becomes FALSE, and an OR that contains TRUE
+/// becomes TRUE.
 fn logic(terms: &mut Vec<Expr>, is_and: bool) -> Option<Expr> {
     let nested = |term: &Expr| match term {
         Expr::And(_) => is_and,

@@ -64,7 +64,7 @@ fn atom_implies(types: &dyn TypeCatalog, term: &Expr, condition: &Expr) -> bool 
     }
 }
 
-/// `operand` compared with a constant.
+/// A condition that compares the expression `operand` with the constant `value`.
 struct Fact<'e> {
     operand: &'e Expr,
     kind: Comparison,
@@ -143,8 +143,9 @@ fn elements(array: &Expr) -> Option<Vec<(&Datum, Oid)>> {
     }
 }
 
-/// Whether both types belong to one built-in type family. Row types are excluded, because a row
-/// that equals a constant can still satisfy IS NULL, which tests its fields.
+/// Whether both types are built in and belong to the same type family, so that their values compare
+/// without conversion. Row types are excluded, because a row that equals a constant can still
+/// satisfy IS NULL, which tests its fields.
 fn comparable(left: Oid, right: Oid) -> bool {
     Family::of(left) == Family::of(right) && left < oid::FIRST_USER_OID && left != oid::RECORD
 }
@@ -153,7 +154,8 @@ fn comparable(left: Oid, right: Oid) -> bool {
 fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     limits::check();
     if fact.value.is_null() {
-        // The fact compares with NULL, so it is never TRUE, and therefore implies any condition.
+        // The known condition `fact` is a comparison with NULL. It is never TRUE, so it implies any
+        // condition.
         return true;
     }
     if let Some((operand, values)) = one_of(condition) {
@@ -174,7 +176,8 @@ fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     }
 }
 
-/// Whether `fact` implies the comparison `operand kind value`.
+/// Whether the known comparison `fact` implies another comparison: that of `operand` with the
+/// constant `value`, by the operator `kind`.
 fn compared(fact: &Fact<'_>, operand: &Expr, kind: Comparison, (value, ty): (&Datum, Oid)) -> bool {
     if value.is_null() || !same(fact.operand, operand) || !comparable(fact.ty, ty) {
         return false;
@@ -246,7 +249,7 @@ fn excludes_null(term: &Expr, operand: &Expr) -> bool {
     }
 }
 
-/// Whether `expr` is NULL whenever `operand` is NULL.
+/// Whether `expr` is known to be NULL whenever `operand` is NULL.
 fn needs(expr: &Expr, operand: &Expr) -> bool {
     let (expr, operand) = (stripped(expr), stripped(operand));
     if same(expr, operand) {
@@ -452,16 +455,17 @@ mod tests {
 
     #[test]
     fn predicate_prover_proves_only_true_implications_of_simple_conditions() {
-        // Contradictions and tautologies are left out, because the prover never receives them.
+        // Leave out conditions that are always or never true, because the planner never passes them
+        // to the implication prover.
         let always = call("=", number(Some(1)), number(Some(1)));
         let never = not(always.clone());
         let mut simple = simple();
         simple.retain(|one| !holds(one, &never) && !holds(&always, one));
         let pairs = simple.iter().flat_map(|term| simple.iter().map(move |other| (term, other)));
         let proven = pairs.filter(|(term, condition)| check(term, condition)).count();
-        // Check that the prover finds a fair share of the roughly 2,000 implications that hold. It
-        // misses those with boolean tests of a comparison, or with quantifiers other than `= ANY`
-        // and `<> ALL`.
+        // Check that the prover finds at least 750 of the roughly 2,000 implications that hold. It
+        // misses those that apply IS TRUE or a similar test to a comparison, and those with
+        // quantifiers other than `= ANY` and `<> ALL`.
         assert!(proven >= 750, "{proven} proven");
     }
 

@@ -27,7 +27,8 @@ pub enum Condition<'e> {
 pub enum KeyConstraint {
     Equal(EqualTo),
     NotNull,
-    /// A lower bound, an upper bound, and whether all keys between them satisfy the condition.
+    /// The key lies between an optional lower and an optional upper bound. The flag tells whether
+    /// all keys between the bounds satisfy the condition.
     Between(Option<Bound>, Option<Bound>, bool),
 }
 
@@ -38,8 +39,8 @@ pub fn is_known(value: &Expr, table: &Table) -> bool {
         && !walk::is_volatile(value)
 }
 
-/// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of
-/// their text, which is not the order of their operators.
+/// Whether values of the type contain a `tsvector` or `tsquery`. An index orders such values by
+/// their text, which differs from the order of their comparison operators.
 pub(super) fn holds_text_search(catalog: &dyn CatalogView, ty: types::Oid) -> bool {
     limits::check();
     let ty = functions::type_catalog::base_type(catalog.types(), ty);
@@ -59,7 +60,8 @@ pub(super) fn holds_text_search(catalog: &dyn CatalogView, ty: types::Oid) -> bo
     })
 }
 
-/// Converts the other side of a comparison to a search value for the index.
+/// Converts `value`, which a condition compares with an index key, to a value by which the index
+/// can be searched. Returns `None` if that is not possible.
 fn search_value(catalog: &dyn CatalogView, value: &Expr, ty: Oid, key: &KeyShape) -> Option<Expr> {
     let alike = || has_same_keys(key, type_of(value).oid).then(|| value.clone());
     value_of_type(catalog, value, ty).or_else(alike)
@@ -360,7 +362,8 @@ fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
 }
 
-/// The range for a pattern with a fixed prefix. It relies on strings being ordered by their bytes.
+/// Builds the index range for a pattern with a fixed prefix, such as `LIKE 'abc%'`. This relies on
+/// the index ordering strings by their bytes.
 fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<KeyConstraint> {
     let ty = key.ty;
     let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()

@@ -1,7 +1,8 @@
-//! The ranges of one B-tree or hash index that a table's conditions select.
+//! Determines which ranges of a B-tree or hash index a table's conditions select.
 //!
-//! Besides the range of its leading columns, an OR or a row comparison gives one range for each
-//! alternative, and a skip scan one for each value of a leading column that has no condition.
+//! Conditions on the leading index columns give a single range. An OR or a row comparison gives one
+//! range for each alternative. A skip scan gives one range for each value of a leading column that
+//! has no condition.
 
 use types::Datum;
 
@@ -23,15 +24,15 @@ const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 pub struct IndexSearch {
     /// The index ranges to read. The list is empty for a full index scan.
     pub ranges: Vec<IndexRange>,
-    /// For each term, whether the ranges were derived from it. `guaranteed` tells for each term
-    /// whether all rows in the ranges satisfy it.
+    /// For each of the table's conditions, whether the index ranges were derived from it. The next
+    /// field, `guaranteed`, tells for each condition whether all rows in the ranges satisfy it.
     pub used: Vec<bool>,
     pub guaranteed: Vec<bool>,
     /// The number of leading index columns that the conditions fix to a single value or to NULL.
     pub equal_columns: usize,
     /// The search finds at most one row.
     pub unique: bool,
-    /// The share of the table's rows that are in the ranges.
+    /// The estimated fraction of the table's rows that are in the index ranges.
     pub fraction: f64,
     /// The estimated number of ranges, counting each element of an `= ANY` array.
     pub lookups: f64,
@@ -48,8 +49,9 @@ pub struct TableIndex<'a> {
     pub rows: f64,
 }
 
-/// One index range. For each condition, `used` tells whether the range was derived from it, and
-/// `exact` whether all rows in the range satisfy it.
+/// One index range that was derived from a list of conditions. `used` and `exact` have a flag for
+/// each condition: `used` tells whether the range was derived from that condition, and `exact`
+/// whether all rows in the range satisfy it.
 struct Matched {
     range: IndexRange,
     used: Vec<bool>,
@@ -188,8 +190,9 @@ fn alternatives(
     Some(search)
 }
 
-/// Returns a skip scan that skips as few columns as are needed to make another condition usable.
-/// Returns `None` if the skipped columns have too many distinct values.
+/// Builds a skip scan: an index search that is repeated for each distinct value of the index
+/// columns that have no condition. It skips only as many columns as are needed to use a condition
+/// on a later column. Returns `None` if the skipped columns have too many distinct values.
 fn skip_scan(
     planner: &Planner<'_>,
     of: TableIndex<'_>,
@@ -222,7 +225,7 @@ impl Matched {
     /// range uses the tightest bound, and all of these conditions stay in the scan's filter.
     fn add_bounds(&mut self, uses: Vec<(usize, KeyConstraint)>) {
         let range = &mut self.range;
-        // The conditions that the lower and the upper bound come from.
+        // The positions of the conditions that supply the range's lower and upper bound.
         let mut sources = [0; 2];
         for (place, found) in uses {
             match found {

@@ -1,4 +1,5 @@
-//! The keys and the predicate of an index, bound to the columns of one table reference.
+//! Binds the key expressions and the predicate of an index to the column ids that its table has in
+//! the statement.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -29,7 +30,8 @@ pub struct KeyShape {
 }
 
 impl IndexShape {
-    /// Whether the index has every row for which all terms are TRUE.
+    /// Whether the index contains every row that satisfies all the conditions in `terms`. A partial
+    /// index does so only if the conditions imply its predicate.
     pub fn contains_all_rows(&self, planner: &Planner<'_>, terms: &[&Expr]) -> bool {
         let types = planner.catalog.types();
         self.predicate.iter().all(|condition| implied(types, condition, terms))

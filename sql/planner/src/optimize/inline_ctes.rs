@@ -1,11 +1,12 @@
-//! Inlines WITH queries that are read once, and empties those that are not read.
+//! Inlines WITH queries that are referenced only once, and drops those that are never referenced.
 
 use crate::expression::Expr;
 use crate::logical::{Bound, BoundCte, Columns, Logical};
 use crate::tree;
 
-/// Inlines the WITH queries that are read only once, and drops unused ones. Such a query keeps its
-/// id, but becomes empty and unnamed.
+/// Inlines the WITH queries that are referenced only once, and drops those that are never
+/// referenced. An inlined or dropped query is replaced by an empty, unnamed entry, so that the ids
+/// of the others do not change.
 pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, facts, .. } = columns;
     if ctes.is_empty() {

@@ -1,8 +1,8 @@
 //! Pushes a join's keys into a right side that is not a plain table, such as a grouped view or a
 //! partitioned table.
 //!
-//! That side then runs once for each left row, with the row's keys as parameters, instead of once
-//! in full.
+//! The right side then runs once for each left row, with that row's join keys as parameters,
+//! instead of being computed in full.
 
 use catalog::IndexState;
 
@@ -17,7 +17,7 @@ use crate::expression::{ExecParameter, Expr};
 use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation, Table};
 use crate::{tree, walk};
 
-/// The cost of restarting a parameterized right side.
+/// The cost of restarting a join's right side that runs once per left row.
 pub const RESTART_COST: f64 = 1.0;
 
 /// The right input of a join, rewritten so that it filters by the join keys of one left row, which
@@ -30,8 +30,8 @@ pub struct ParameterizedSide {
     pub on: Vec<Expr>,
 }
 
-/// Matches a term that equates a column of `side` with a value from outside `side`. Returns the
-/// column, and which operand (0 or 1) is the value.
+/// Matches a condition that equates a column of the join input `side` with a value that does not
+/// come from `side`. Returns the column, and which operand (0 or 1) is the value.
 pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     if walk::is_volatile(term) || walk::has_subplan(term) {
@@ -159,8 +159,8 @@ fn cost_by_union_column(
     (searches || prunes).then_some(read)
 }
 
-/// Whether the column is the whole top-level partition key, so that one value selects one
-/// partition.
+/// Whether the table's top-level partition key consists of just this column, so that one value of
+/// the column selects one partition.
 pub fn is_partition_key(table: &PartitionedTable, column: ColumnId) -> bool {
     table.levels.first().is_some_and(
         |level| matches!(level.key.as_slice(), [only] if as_column(only) == Some(column)),

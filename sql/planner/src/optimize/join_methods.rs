@@ -1,5 +1,6 @@
-//! Chooses the algorithm for a join of two inputs: an index join, a parameterized right side, a
-//! hash join, a merge join or a nested loop, in this order of preference.
+//! Chooses the algorithm for a join of two inputs. In order of preference, the algorithms are: an
+//! index join, a right side that runs once per left row with that row's values as parameters, a
+//! hash join, a merge join, and a nested loop.
 
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -24,18 +25,19 @@ struct Pair {
     on: Vec<Expr>,
     /// The equalities of `on` that a hash or merge join can use, as left and right operands.
     keys: Vec<(Expr, Expr)>,
-    /// The conditions of `on` that are not in `keys`.
+    /// The join conditions in `on` that are not among the equalities in `keys`.
     residual: Vec<Expr>,
     right_need: Need,
-    /// The right side refers to columns of the left.
+    /// Whether the join's right side refers to columns of its left side, as with LATERAL.
     is_lateral: bool,
-    /// The right side runs once per left row, with its outer references as parameters.
+    /// Whether the join's right side runs once per left row, and receives the left columns that it
+    /// uses as parameters.
     is_parameterized: bool,
     /// The estimated number of left rows needed to produce the rows that the parent wants, if the
     /// left side can stop early. It can be less than one if a left row has many matches.
     left_goal: Option<f64>,
-    /// Whether `left_goal` applies only if the join keeps the order of its left side, because the
-    /// parent wants its first rows in that order.
+    /// Whether the join must keep the order of its left side in order to stop after `left_goal`
+    /// left rows. This is the case if the parent node wants its first rows in that order.
     keeps_order: bool,
 }
 
@@ -43,7 +45,8 @@ struct Pair {
 /// enforce.
 type Search = (Access, Vec<Expr>);
 
-/// A right side that is planned to run once per left row, with the join's keys as parameters.
+/// The plan for a join's right side that runs once per left row, with that row's join keys as
+/// parameters.
 struct KeyedPlan {
     right: Physical,
     parameters: Vec<(ExecParameter, Expr)>,
@@ -85,9 +88,9 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // Reject joins that cannot run as a nested loop. The executor could evaluate any condition of a
-    // FULL JOIN that way, but PostgreSQL accepts only constant ones, and so does Quorate unless
-    // `quorate.reference_plan` is on.
+    // A nested loop is the only algorithm left, so reject the joins that may not use one. These
+    // include a FULL JOIN whose condition is not constant. The executor could run it, but
+    // PostgreSQL rejects it, and so does Quorate unless `quorate.reference_plan` is on.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
         || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
@@ -128,9 +131,10 @@ impl Pair {
             free.clear();
             free_columns(&mut right, &mut free);
         }
-        // The right side may reference columns of an enclosing join. This join passes them as
-        // parameters, like references to its own left side. The exception is a right or full join,
-        // which reads its right side only once: there the enclosing join passes the values.
+        // Decide whether this join passes parameters to its right side. Besides columns of the left
+        // side, the right side may refer to columns of an enclosing join, and this join passes
+        // those too. The exception is a right or full join, which reads its right side only once;
+        // the enclosing join then passes its own columns.
         let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
@@ -229,8 +233,8 @@ impl Pair {
         (starts_sooner || is_cheaper).then_some((by_index, scan_rows))
     }
 
-    /// Plans the right side with the join's conditions pushed into it, to run once per left row.
-    /// Returns `None` unless that is cheaper than reading the whole right side once.
+    /// Plans the join's right side to run once per left row, with the join conditions pushed into
+    /// it. Returns `None` unless this is cheaper than reading the whole right side once.
     fn keyed_plan(
         &self,
         planner: &mut Planner<'_>,
@@ -290,9 +294,9 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop produces the first rows that the parent wants more cheaply than a hash
-    /// join. A hash join loses the order of its left side if it spills, so it would have to read
-    /// that whole side and sort the result.
+    /// Whether a nested loop is cheaper than a hash join when the parent node wants only the first
+    /// rows, in the order of the join's left side. A hash join loses that order if it spills, so it
+    /// would have to read the whole left side and sort the result.
     fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
@@ -514,8 +518,8 @@ pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Optio
     }
 }
 
-/// The cheapest index search of the right table by the join's conditions, and the conditions that
-/// it does not cover.
+/// Finds the cheapest way to search an index of the join's right table by the join conditions `on`.
+/// Also returns the conditions that this search does not enforce.
 pub(super) fn lookup(
     planner: &Planner<'_>,
     table: &Table,

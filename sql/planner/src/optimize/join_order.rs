@@ -2,12 +2,13 @@
 //! inputs, and greedily for more.
 //!
 //! Semi- and anti-joins only filter rows, so they may be placed anywhere after the inputs that they
-//! refer to. The search treats their right sides as inputs that have dependencies and shrink the
-//! result.
+//! refer to. The search treats their right sides as inputs that must follow those inputs and that
+//! shrink the result.
 //!
 //! Equated columns form equivalence classes: `a = b AND b = c` allows joining `a` with `c` first,
-//! and makes one equality redundant in the second join. Only equalities within one type family
-//! count, because no others are transitive.
+//! and makes one equality redundant in the second join. This applies only to equalities within one
+//! type family (types that compare without conversion), because other equalities are not
+//! transitive.
 
 use super::access::{access_paths, index_joinable, table_size};
 use super::index_shape::{KeyShape, index_shape};
@@ -26,11 +27,12 @@ use crate::{tree, walk};
 
 /// The largest number of inputs for which all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
-/// The most inputs whose join order is optimized, because sets of inputs are 64-bit masks. With
-/// more inputs, they are joined in the written order.
+/// The largest number of inputs for which the join order is optimized, because a set of inputs is a
+/// 64-bit mask. If there are more inputs, they are joined in the order in which they were written.
 const MAXIMUM_INPUTS: usize = 64;
-/// The cost of a lookup for one left row, by a whole key or by a range, in units of a sequential
-/// page read. Measured at 6 and 25 microseconds, where a scan of 17,000 pages takes 0.2 s.
+/// The cost of one index lookup in a join, in units of a sequential page read: `LOOKUP_POINT` for a
+/// lookup by a whole key, and `LOOKUP_RANGE` for a range. They were measured at 6 and 25
+/// microseconds, on a machine that scans 17,000 pages in 0.2 s.
 const LOOKUP_POINT: f64 = 0.5;
 const LOOKUP_RANGE: f64 = 2.0;
 /// The cost of each row that an index lookup finds: `FETCHED_ROW` if the row must be fetched from
@@ -47,9 +49,10 @@ pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
     start + found * if holds_row { READ_ROW } else { FETCHED_ROW }
 }
 
-/// An index of a join input that can be searched with values from one row of the other inputs.
+/// An index of one join input, which the join can search with values from a row of the other
+/// inputs.
 struct Lookup {
-    /// The index is unique, and `columns` lists all of its columns.
+    /// Whether the index is unique and `columns` lists all of its columns.
     unique: bool,
     primary: bool,
     /// The leading index columns that have an equality condition.
@@ -100,8 +103,9 @@ struct Leaf {
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// The ways to search this input for one outer row that `lookups` does not cover. Each entry
-    /// holds the bit set of the inputs that supply the search values, and the cost of one search.
+    /// Further ways to search this join input for one row of the other inputs, besides the index
+    /// lookups in `lookups`. Each entry holds the bit set of the inputs that supply the search
+    /// values, and the cost of one search.
     keyed: Vec<(u64, f64)>,
 }
 
@@ -111,9 +115,9 @@ pub struct Filter {
     pub on: Vec<Expr>,
 }
 
-/// The fraction of left rows that have a match, assuming that the side with fewer distinct values
-/// has a subset of the other's. This is PostgreSQL's `eqjoinsel_semi` without its lists of common
-/// values.
+/// Estimates the fraction of a join's left rows that have a match. It assumes that the values of
+/// the side with fewer distinct values are a subset of the other side's values. This is
+/// PostgreSQL's `eqjoinsel_semi`, without its use of most common values.
 pub fn match_fraction(
     planner: &Planner<'_>,
     on: &[Expr],
@@ -130,7 +134,7 @@ pub fn match_fraction(
         let Some((a, b)) = columns else {
             fraction *= match comparison(term) {
                 Some((_, Comparison::Equal, _)) | None => 0.5,
-                // An inequality is likely to match at least one right row.
+                // For an inequality, assume that every left row matches at least one right row.
                 Some(_) => 1.0,
             };
             continue;
@@ -155,7 +159,7 @@ pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
     }
 }
 
-/// Columns that are equal to each other because of join conditions.
+/// Equivalence classes: sets of columns that the join conditions make equal to each other.
 #[derive(Default)]
 pub struct Classes {
     sets: Vec<Vec<ColumnId>>,
@@ -176,8 +180,8 @@ impl Classes {
             samples.push((a, b, call.clone()));
             unite(&mut sets, a, b);
         }
-        // Drop a class that contains two columns of the same input, so that its equalities stay as
-        // they were written.
+        // Drop an equivalence class that contains two columns of the same join input. Its
+        // equalities then stay as they were written.
         sets.retain(|set| {
             leaves.iter().all(|leaf| set.iter().filter(|id| leaf.makes(**id)).count() <= 1)
                 && set.iter().all(|id| leaves.iter().any(|leaf| leaf.makes(*id)))
@@ -222,10 +226,10 @@ impl Classes {
         self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
     }
 
-    /// Returns `on`, the conditions of the next join, without the equalities that follow from those
-    /// of earlier joins. It is not enough that both columns are in one equivalence class: no
-    /// implied equality is added between columns of different types, so the two columns may not
-    /// have been compared yet.
+    /// Removes from `on`, the conditions of the next join, the equalities that follow from
+    /// equalities that earlier joins have already checked. Two columns in one equivalence class
+    /// have not always been compared yet, because no implied equality is added between columns of
+    /// different types. So `self.joined` tracks which columns have been.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
         on.retain(|term| match (self.place(term), equal_columns(term)) {
             (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
@@ -235,7 +239,8 @@ impl Classes {
     }
 }
 
-/// Puts two columns into one set; false if they were in one already.
+/// Merges the sets that contain the columns `a` and `b`. Returns false if they were already in the
+/// same set.
 fn unite(sets: &mut Vec<Vec<ColumnId>>, a: ColumnId, b: ColumnId) -> bool {
     let [of_a, of_b] = [a, b].map(|id| sets.iter().position(|set| set.contains(&id)));
     match (of_a, of_b) {
@@ -413,8 +418,9 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
     leaves
 }
 
-/// Records in `leaves` how each join input can be searched for one row of the other inputs, using
-/// the join conditions in `terms`. `joined[i]` describes `terms[i]`.
+/// For each join input, records in `leaves` how it can be searched with values from one row of the
+/// other inputs. `terms` are the join conditions, and `joined[i]` holds the input set and
+/// selectivity of `terms[i]`.
 fn add_searches(
     planner: &Planner<'_>,
     nodes: &[Logical],
@@ -441,7 +447,7 @@ fn add_searches(
     }
 }
 
-/// The set of inputs whose columns the terms use.
+/// The join inputs whose columns the conditions use, as a bit set of positions in `nodes`.
 fn places(nodes: &[Logical], terms: &[Expr]) -> u64 {
     let mut set = 0u64;
     for term in terms {
@@ -472,7 +478,8 @@ fn lookups(
         return Vec::new();
     }
     let estimator = planner.estimator(table_size(planner, table).0);
-    // Whether the term equates the key with a value from outside this input.
+    // Whether the condition equates the index key with a value that does not come from this join
+    // input.
     let equals = |term: &Expr, key: &KeyShape| {
         let is_outside = |other: &Expr| walk::all_columns(other, &|id| !node.makes(id));
         let is_key = |side: &Expr| walk::same(stripped(side), stripped(&key.expression));
@@ -610,7 +617,8 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
     }
 }
 
-/// The fraction of the input's `rows` that satisfy the conditions.
+/// Estimates the fraction of the input's rows that satisfy the conditions. `rows` is the input's
+/// row count.
 pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[Expr]) -> f64 {
     planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
 }
@@ -630,7 +638,7 @@ pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
     }
 }
 
-/// The rows of a join whose sides have these numbers of rows.
+/// Estimates the row count of a join whose sides have `left` and `right` rows.
 pub fn joined_rows(
     planner: &Planner<'_>,
     kind: JoinKind,
@@ -675,8 +683,9 @@ impl Search {
         if starts.len() <= MAXIMUM_SEARCH { self.exhaustive(starts) } else { self.greedy(starts) }
     }
 
-    /// The row count and cost after input `place` is joined to the inputs in `set`. Returns `None`
-    /// if it depends on an input that is not in `set`.
+    /// Estimates the row count and cost after the join input at position `place` is joined to the
+    /// inputs in the bit set `set`. Returns `None` if the new input depends on an input that is not
+    /// in `set`.
     fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
         let leaf = &self.leaves[place];
         if leaf.depends & !set != 0 {
@@ -773,8 +782,9 @@ mod tests {
 
     #[test]
     fn index_join_lookup_cost_depends_on_known_key_prefix() {
-        // The index has two columns. The first equals a column of join input `0b01` and, if `own`
-        // is set, also a constant. The second equals a column of input `0b10`.
+        // Build a lookup on an index with two columns. Join inputs are written as bit masks. The
+        // first index column is equated with a column of input `0b01`, and also with a constant if
+        // `own` is `Some`. The second is equated with a column of input `0b10`.
         let lookup = |own| Lookup {
             unique: true,
             primary: true,
@@ -786,8 +796,8 @@ mod tests {
         // A lookup by only the first index column reads a tenth of the table's rows.
         let tenth = Some(lookup_cost(false, true, 100_000.0));
         assert_eq!(lookup(None).cost(0b01, 1_000_000.0), tenth);
-        // The index is unusable without a value for its first column. A search by a constant alone,
-        // without a join key, does not count as a lookup.
+        // There is no lookup if the index's first column has no value. There is also none if the
+        // index can be searched only by a constant, without a value from another join input.
         assert_eq!(lookup(None).cost(0b10, 1_000_000.0), None);
         assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0), None);
     }

@@ -24,8 +24,8 @@ pub fn is_removable(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> 
         && !tree::is_volatile(&mut join.right, subqueries)
 }
 
-/// If the term equates a column with a value from outside the input, returns that column. The
-/// equality must be the built-in one of the column's own type family.
+/// If the condition equates a column of a join input with a value from outside that input, returns
+/// the column. The equality must be a built-in one whose operands are in the same type family.
 fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<ColumnId> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     Family::of_comparison(term)?;
@@ -34,7 +34,7 @@ fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<
     })
 }
 
-/// Whether the columns are a unique key of the node's rows, ignoring NULLs.
+/// Whether no two rows of the node have the same non-NULL values in these columns.
 fn is_unique(node: &Logical, mut columns: Vec<ColumnId>) -> bool {
     limits::check();
     match node {

@@ -27,8 +27,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     cluster.gather(Logical::Join(Box::new(join)));
     let mut need = need.clone();
     if !cluster.items.is_empty() {
-        // If the parent needs columns that flattened subqueries computed, compute them in a
-        // projection above the joins.
+        // Flattening the joins removed the projections between them. If the parent node needs
+        // columns that those projections computed, compute them in a projection above the joins.
         let wanted: Vec<(ColumnId, Expr)> =
             cluster.items.iter().filter(|item| need.has(item.0)).cloned().collect();
         if !wanted.is_empty() {
@@ -37,8 +37,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     }
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
     if leaves.is_empty() {
-        // All inputs of the inner joins were single rows without columns, and were dropped. Add one
-        // such row back, because the semi- and anti-joins need a left side.
+        // Every input of the inner joins was a single row without columns, so all were dropped. Add
+        // one such row back, because the semi- and anti-joins need a left side.
         leaves.push(Logical::one_row());
     }
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
@@ -160,8 +160,9 @@ impl Cluster {
             }
             Logical::Values { rows, columns } if columns.is_empty() && rows.len() == 1 => {}
             mut other => {
-                // A LATERAL input may refer to columns of the projections that were pulled above
-                // the joins. Replace those references with the projected expressions.
+                // A LATERAL input may refer to columns computed by projections that have been moved
+                // above the joins. Replace those references with the expressions that compute the
+                // columns.
                 if !self.items.is_empty() {
                     substitute_within(&mut other, &self.items);
                 }

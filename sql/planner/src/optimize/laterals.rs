@@ -1,5 +1,5 @@
-//! Turns an inner join with a LATERAL subquery that only filters by the left row into an ordinary
-//! join, so that either side can come first.
+//! Rewrites an inner join with a LATERAL subquery as an ordinary join, if the subquery uses the
+//! left row only in its filter. The optimizer can then put either side first.
 
 use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
 use crate::logical::{Join, Logical, Subquery};
@@ -25,7 +25,8 @@ pub fn flatten(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
     }
 }
 
-/// Whether the tree joins, filters and projects tables, and has no order to keep.
+/// Whether the tree consists only of table scans, inner joins, filters and projections. Such a tree
+/// has no row order that must be kept.
 fn only_filters(node: &Logical) -> bool {
     limits::check();
     match node {

@@ -142,16 +142,16 @@ pub(super) fn plan_set_operation(
     Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
-/// Whether rows that are equal in the WITH TIES keys `ties` are also equal in the sort keys
-/// `sorted`. They may not be if the sort belongs to a subquery and has more keys.
+/// Whether rows that are equal in the WITH TIES keys, `ties`, are also equal in all keys of the
+/// sort below, `sorted`. This can be false if the sort belongs to a subquery and has more keys.
 fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
     sorted
         .iter()
         .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
-/// Whether the top of the plan consists of projections that could move above a LIMIT, and one of
-/// them may fail.
+/// Whether the plan starts with projections that can be moved above a LIMIT, and one of them may
+/// raise an error.
 fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };
@@ -181,7 +181,7 @@ fn below_projections(
     }
 }
 
-/// Pushes a constant LIMIT into a scan that yields exactly the rows of the limit's input.
+/// Passes a constant LIMIT down to the scan, if only projections lie between the two.
 fn limit_scan(plan: &mut Plan, total: u64) {
     match &mut plan.operator {
         Operator::Scan(scan) => {

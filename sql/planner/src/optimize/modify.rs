@@ -45,7 +45,8 @@ pub fn plan_statement(
         Bound::Merge(_) => StatementKind::Merge,
     };
     let root = plan_bound(&mut planner, bound, is_cursor)?;
-    // A write target needs no SELECT privilege if none of its columns is read.
+    // Drop the SELECT requirements that name no column: the target of a write needs no SELECT
+    // privilege if none of its columns is read.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
     let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
@@ -62,9 +63,9 @@ pub fn plan_statement(
     })
 }
 
-/// Removes the projections that add only unused marker columns. A marker tells a whole-row
-/// reference whether an outer join found a match. Its projection would keep the table below it from
-/// being used in an index join.
+/// Removes the projections that add only unused marker columns. A marker column tells a whole-row
+/// reference whether an outer join found a match. Left in place, the projection would prevent an
+/// index join with the table below it.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {
@@ -209,8 +210,8 @@ fn plan_merge(planner: &mut Planner<'_>, merge: BoundMerge) -> SqlResult<Plan> {
     Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
 }
 
-/// Plans the input of UPDATE, DELETE or MERGE: the old full row, the row key, then the columns
-/// that `extra` uses.
+/// Plans the input of UPDATE, DELETE or MERGE. Each of its rows has all columns of the existing
+/// target row, then that row's storage key, then the columns that the expressions in `extra` use.
 fn row_input(
     planner: &mut Planner<'_>,
     input: Logical,

@@ -16,13 +16,13 @@ use crate::expression::{Expr, SortKey};
 use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// The default of `hnsw.ef_search`. At this setting, a search of an index with n lists reads
-/// sqrt(n) of them.
+/// The default of `hnsw.ef_search`. Quorate's vector indexes group rows into lists of nearby
+/// vectors, and at this setting a search reads sqrt(n) of n lists.
 const DEFAULT_EF_SEARCH: f64 = 40.0;
 /// The default `lists` option of an `ivfflat` index.
 const DEFAULT_LISTS: f64 = 100.0;
-/// The extra cost of fetching a row through the index instead of sequentially, in units of a
-/// sequential page read.
+/// The extra cost of fetching a row through the vector index instead of by a sequential scan, in
+/// units of a sequential page read.
 const FETCHED_ROW: f64 = 0.08;
 
 /// Switches the scan below a sort to a vector index, if the sort is by distance and the index
@@ -50,8 +50,8 @@ pub(super) fn use_nearest(
     let rows = rows.unwrap_or(estimate.rows).max(1.0);
     let lists = lists_of(index, rows);
     let least = nearest.effort.lists(lists as usize) as f64 / lists;
-    // The fraction of the vector index's lists (clusters of rows) that the search reads. With a
-    // selective filter, more lists must be read to find enough rows.
+    // Estimate the fraction of the vector index's lists (clusters of rows) that the search reads.
+    // With a selective filter, more lists must be read to find enough rows.
     let share = least.max(wanted / estimate.rows.max(1.0)).min(1.0);
     let disabled = if planner.settings.index_scan { 0.0 } else { DISABLED };
     let is_disabled = estimate.total_cost >= DISABLED;
@@ -79,8 +79,9 @@ fn search_effort(catalog: &dyn CatalogView, index: &Index) -> Effort {
     }
 }
 
-/// A vector index on the column that supports this distance and contains all rows that the scan
-/// may yield.
+/// Finds a vector index on the column that supports the distance function in `distance`, and that
+/// contains all rows that the scan may yield. Returns the index's position among the table's
+/// indexes.
 fn distance_index(
     catalog: &dyn CatalogView,
     scan: &Scan,
@@ -103,7 +104,8 @@ fn covers_filter(catalog: &dyn CatalogView, index: &Index, scan: &Scan) -> bool 
     let Some(sql) = &index.predicate else { return true };
     let bound = crate::bind_expression_for_relation(&scan.relation, sql, None, catalog);
     let (Ok(predicate), Some(mut filter)) = (bound, scan.filter.clone()) else { return false };
-    // Rewrite the filter from the scan's columns to the relation's.
+    // Rewrite the filter to refer to columns by their position in the relation, as the index
+    // predicate does, instead of by their position in the scan's output.
     walk::replace(&mut filter, &mut |part| match part {
         Expr::Column { index, ty } => match scan.columns.get(*index) {
             Some(ScanColumn::Attribute(attribute)) => {
@@ -163,8 +165,8 @@ fn set_estimate(plan: &mut Plan, cost: f64, rows: f64) {
     plan.estimate.rows = rows.round_ties_even();
 }
 
-/// The nearest-neighbor search, if the expression is the distance between a scan column and a value
-/// known before the scan.
+/// Builds a nearest-neighbor search from `distance`. Returns `None` unless that expression is the
+/// distance between a column of the scan and a value that is known before the scan starts.
 fn search(distance: &Expr, scan: &Scan, limit: &Expr, offset: Option<&Expr>) -> Option<Nearest> {
     let Expr::Call(call) = distance else { return None };
     let [left, right] = call.arguments.as_slice() else { return None };

@@ -4,8 +4,8 @@ use crate::expression::{Expr, SortKey};
 use crate::plan::{EqualTo, JoinKind, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// Sort keys without constants and duplicates. The input is already ordered by the first `ready` of
-/// them.
+/// The keys of a sort, without constant and duplicate keys. `ready` is the number of leading keys
+/// by which the input is already ordered.
 pub struct Presorted {
     pub keys: Vec<SortKey>,
     pub ready: usize,
@@ -80,8 +80,9 @@ fn scans_one_value(scan: &Scan, position: usize) -> bool {
     })
 }
 
-/// The number of leading `wanted` keys that the `given` order provides. `constant` columns need no
-/// order, and the position of NULLs does not matter for columns that are `never_null`.
+/// How many of the leading `wanted` sort keys are satisfied by rows that are sorted by `given`. A
+/// key for which `constant` is true is always satisfied. For a key for which `never_null` is true,
+/// NULLS FIRST and NULLS LAST are equivalent.
 pub fn provided(
     given: &[SortKey],
     wanted: &[SortKey],

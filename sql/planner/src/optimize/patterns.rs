@@ -11,7 +11,8 @@ const FEWEST_BOUNDS: usize = 10;
 /// With at least this many histogram bounds, a pattern's selectivity comes from the histogram
 /// alone, without the guess from the pattern's characters.
 const ENOUGH_BOUNDS: usize = 100;
-/// The selectivity factors of a literal character, `_` and `%` in a pattern.
+/// The factors by which each part of a LIKE pattern multiplies its estimated selectivity: a literal
+/// character, `_` and `%`, in that order.
 const CHARACTER: f64 = 0.2;
 const ANY_CHARACTER: f64 = 0.9;
 const ANYTHING: f64 = 5.0;
@@ -19,8 +20,9 @@ const ANYTHING: f64 = 5.0;
 /// that no row or every row matches.
 const LEAST: f64 = 0.0001;
 
-/// The fraction of rows for which `holds` is true. `guess` is the fraction assumed for the values
-/// that the statistics do not cover. Returns `None` if `holds` returns `None` for any value.
+/// Estimates the fraction of rows whose column value satisfies the test `holds`, by applying it to
+/// the values in the column's statistics. `guess` is the fraction assumed for the values that the
+/// statistics do not cover. Returns `None` if `holds` returns `None` for any value.
 pub fn matching(
     column: &ColumnStatistics,
     guess: f64,
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_selectivity_uses_only_statistics_with_a_full_histogram() {
+    fn pattern_selectivity_ignores_the_heuristic_if_the_histogram_is_large_enough() {
         let found = matching(&column(&[("0x", 0.2), ("zz", 0.1)], 100, 0.2), 0.9, &|value| {
             starts(value, "0")
         });

@@ -32,7 +32,8 @@ use crate::plan::{
 };
 use crate::walk;
 
-/// Rows assumed for a WITH query or a working table that is not planned yet.
+/// The row count assumed for a WITH query, or for the working table of a recursive query, that has
+/// not been planned yet.
 const UNPLANNED_ROWS: f64 = 100.0;
 
 /// A plan with the ids of its columns and the order of its rows.
@@ -43,7 +44,7 @@ pub struct Physical {
 }
 
 impl Physical {
-    /// Whether the value is a column that is NULL in none of the rows.
+    /// Whether `value` is an output column of this plan that is known never to be NULL.
     pub(super) fn is_never_null(&self, value: &Expr) -> bool {
         let position = as_column(value).and_then(|id| self.layout.iter().position(|at| *at == id));
         position.is_some_and(|position| never_null(&self.plan, position))
@@ -58,8 +59,8 @@ pub struct Need {
     pub columns: Vec<ColumnId>,
     /// The preferred order. It is only a hint: the parent sorts if the input does not provide it.
     pub order: Vec<SortKey>,
-    /// The row goal: the number of rows that the parent will read, provided that they arrive sorted
-    /// by `order` or by a prefix of it.
+    /// The number of rows that the parent node will read before it stops (the row goal). It applies
+    /// only if the rows arrive sorted by `order` or by a prefix of it.
     pub limit: Option<f64>,
 }
 
@@ -84,8 +85,9 @@ impl Need {
         self
     }
 
-    /// Returns the number of rows that the parent will read, if it can stop early on rows sorted by
-    /// `order`. That requires `order` to provide the first key of the parent's preferred order.
+    /// Returns the number of input rows that the parent node will read if the input is sorted by
+    /// `order`. Returns `None` if the parent cannot stop early, which is the case unless `order`
+    /// starts with the first key of the parent's preferred order.
     pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
         let first = &self.order[..self.order.len().min(1)];
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
@@ -156,11 +158,12 @@ impl<'a> Planner<'a> {
         Estimator { facts: &self.columns.facts, catalog: self.catalog, rows }
     }
 
-    /// Rewrites a tree, then plans it.
+    /// Applies the logical rewrites, such as predicate pushdown, to a tree, and then builds its
+    /// physical plan.
     pub fn plan_tree(&mut self, mut node: Logical, need: &Need) -> SqlResult<Physical> {
         if self.settings.is_reference {
-            // Under `quorate.reference_plan` nothing is rewritten. Conditions stay where they are
-            // written, so no partitions are pruned either.
+            // The setting `quorate.reference_plan` turns off all rewrites. Conditions then stay
+            // where they are written, so no partitions are pruned either.
             return self.plan(node, need);
         }
         self.fold_tree(&mut node);
@@ -392,11 +395,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Builds the scan of an access path. It yields the needed columns and those that its filter
-    /// uses.
+    /// Builds the scan operator for an access path. The scan outputs the columns that the parent
+    /// node needs and the columns that its own filter uses.
     pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
-        // Move conditions with subqueries to a filter above the scan. In the scan's own filter,
-        // they would keep the other conditions from being pushed down to storage.
+        // Move conditions with subqueries to a separate filter above the scan. If they stayed in
+        // the scan's own filter, none of that filter could be pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some();
         let above: Vec<Expr> =
             access.rest.extract_if(.., |term| !stays && walk::has_subplan(term)).collect();
@@ -591,7 +594,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Splits, normalizes and factors the terms of a filter or a join.
+/// Simplifies the conditions of a filter or join: splits them at AND, normalizes their boolean
+/// structure, and factors common terms out of each OR.
 fn simplify_conjunction(terms: &mut Vec<Expr>) {
     for term in std::mem::take(terms) {
         walk::conjuncts(term, terms);

@@ -1,9 +1,9 @@
-//! Computes the columns of views and derived tables after the joins and filters that drop their
-//! rows.
+//! Delays computing the columns of views and subqueries in FROM until after the joins and filters
+//! that drop their rows.
 //!
-//! `SELECT value::int AS n FROM answer` must not fail for a row that a join above it drops. As in
-//! PostgreSQL, this holds for plain subqueries only: one that groups, sorts or limits its rows
-//! computes its columns itself.
+//! For example, the view `SELECT value::int AS n FROM answer` must not raise an error for a row
+//! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
+//! that groups, sorts or limits its rows computes its columns in place.
 
 use super::failures::may_fail;
 use super::push::substituted;
@@ -15,7 +15,8 @@ use crate::{tree, walk};
 /// The items of one projection.
 pub type Items = Vec<(ColumnId, Expr)>;
 
-/// Moves projections that may fail above joins and filters, from the bottom up.
+/// Moves projections that may raise an error above joins and filters, so that they are not
+/// evaluated for rows that are dropped. Works from the bottom of the tree up.
 pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
     for input in node.inputs_mut() {
         projections(input, subqueries);
@@ -43,8 +44,8 @@ pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
     }
 }
 
-/// If a projection at the top of the tree may raise an error, removes the projections at the top
-/// and returns their items, outermost first.
+/// Detaches the projections at the top of the tree if one of them may raise an error, so that the
+/// caller can evaluate them later. Returns the items of each detached projection, outermost first.
 pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<Items> {
     projections(node, subqueries);
     let mut detached = Vec::new();
@@ -57,15 +58,16 @@ pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<It
     detached
 }
 
-/// Replaces the columns of detached projections by their expressions.
+/// In `expr`, replaces each reference to a column that one of the `projections` computes with the
+/// expression that computes it.
 pub fn inline(expr: &mut Expr, projections: &[Items]) {
     for items in projections {
         *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items);
     }
 }
 
-/// Whether the top of the tree consists of projections over a plain subquery (see `is_plain`), and
-/// one of them may fail.
+/// Whether the tree starts with projections of which one may raise an error, and the subquery below
+/// them is simple enough (see `is_plain`) for them to be moved.
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
@@ -111,15 +113,15 @@ fn is_filtered_by_subquery(mut node: &Logical) -> bool {
 
 struct Lift<'a> {
     subqueries: &'a mut [Option<Subquery>],
-    /// The projections that were removed from the inputs to be placed above the join or filter,
-    /// outermost first.
+    /// The projections that were removed from the inputs of a join or filter, and that will be
+    /// placed above it instead. The outermost comes first.
     lifted: Vec<Items>,
 }
 
 impl Lift<'_> {
-    /// Removes from the projections at the top of `side` the items that can be computed later, adds
-    /// them to `self.lifted`, and replaces their uses in `conditions` with their expressions. The
-    /// `pinned` columns stay where they are.
+    /// Takes the expressions that can be computed later out of the projections at the top of
+    /// `side`, and adds them to `self.lifted`. Where `conditions` use the column of such an
+    /// expression, the expression is inlined. The columns in `pinned` are not moved.
     fn take(
         &mut self,
         side: &mut Logical,
@@ -138,12 +140,12 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
-                // Keep a value that may raise an error for rows that an EXISTS or IN removes, if a
-                // condition uses it. Inlined into that condition, it could be evaluated before
-                // those rows are removed.
+                // Do not move an expression up if a condition uses it and it may raise an error for
+                // rows that an EXISTS or IN below it removes. Once inlined into that condition, it
+                // could be evaluated before those rows are removed.
                 || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
-                // Also keep a value with a subquery if a condition uses it. The subquery would
-                // otherwise run twice: in the condition, and in the projection that is moved up.
+                // Also do not move an expression up if it has a subquery and a condition uses it.
+                // The subquery would run twice: in the condition, and in the moved projection.
                 || walk::has_subplan(&value) && is_tested();
             if stays {
                 walk::columns(&value, &mut |used| pinned.push(used));
@@ -170,8 +172,8 @@ fn is_strict(value: &Expr) -> bool {
         Expr::Call(call) => !call.function.strict,
         Expr::Cast(cast) => !cast.path.is_strict(),
         Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } => false,
-        // Any other kind of expression counts as not strict, so it is not moved above an outer
-        // join.
+        // Treat any other kind of expression as not strict, so that it is not moved above an outer
+        // join. (`true` here means "not strict", because the result is negated.)
         _ => true,
     })
 }

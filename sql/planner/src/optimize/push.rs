@@ -84,7 +84,7 @@ fn split(conditions: Vec<Expr>, may_pass: impl Fn(&Expr) -> bool) -> (Vec<Expr>,
     conditions.into_iter().partition(|term| !walk::is_volatile(term) && may_pass(term))
 }
 
-/// Whether the term uses columns, and each of them is one of the keys.
+/// Whether the condition uses at least one column, and only columns that are among `keys`.
 fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
     let is_key =
         |id| keys.iter().any(|key| matches!(key, Expr::Column { index, .. } if *index == id));
@@ -92,8 +92,9 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
-/// scan, unless it may serve as an index key. A later condition that may raise an error stays above
-/// the scan too, if the subquery's condition could be what excludes the failing rows.
+/// scan, unless an index search might use it. Any later condition that may raise an error also
+/// stays above the scan, because the subquery's condition could be what excludes the rows for which
+/// it fails.
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -158,8 +159,8 @@ fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Exp
     Logical::SetOperation(operation).filtered(above)
 }
 
-/// Whether the condition might be used in an index search of the table. The table must have an
-/// index, and all subqueries of the condition must be computable before the table is read.
+/// Whether an index search of the table might use the condition. This requires that the table has
+/// an index, and that every subquery in the condition can be computed before the table is read.
 fn may_be_index_key(term: &Expr, table: &Table) -> bool {
     let is_late = |part: &Expr| matches!(part, Expr::SubPlan(_)) && !is_known(part, table);
     !table.relation.is_virtual() && !table.relation.indexes.is_empty() && !walk::any(term, &is_late)
@@ -170,7 +171,8 @@ fn has_subplan_over_rows(term: &Expr) -> bool {
         || walk::any(term, &|part| matches!(part, Expr::SubPlan(_)) && uses_any(part))
 }
 
-/// Whether the term may fail for a row of the table, and no index could search by it.
+/// Whether the condition may raise an error for some row of the table, and the table has only plain
+/// column indexes, so that no partial, inverted or expression index could use the condition.
 fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
     let is_plain = |index: &catalog::Index| {
         index.predicate.is_none()
@@ -187,9 +189,9 @@ fn uses_any(term: &Expr) -> bool {
     uses
 }
 
-/// Whether a condition only compares columns, so that it never fails and does not distinguish equal
-/// values such as 1.0 and 1.00. Only such a condition may be evaluated for the rows that EXCEPT
-/// removes.
+/// Whether a condition consists only of plain comparisons of columns. Such a condition never raises
+/// an error, and does not distinguish equal values such as 1.0 and 1.00. Only then is it safe to
+/// evaluate it for the rows that EXCEPT removes.
 fn only_compares(term: &Expr) -> bool {
     limits::check();
     let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);
@@ -244,7 +246,8 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let only = |term: &Expr, side: &Logical, other: &Logical| {
-        // Columns of neither side are outer references, which both sides can use.
+        // The condition must use a column of `side` and no column of `other`. It may also use
+        // columns of neither side: these belong to an outer query, and both sides can read them.
         let mut mine = false;
         let mut foreign = false;
         walk::columns(term, &mut |id| {
@@ -351,8 +354,8 @@ pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
             terms.iter().all(|term| becomes_null(term, of))
         }
-        // `x op ANY (array)` belongs to this default case: over an empty array it is false even if
-        // `x` is NULL.
+        // All other expressions may be non-NULL. This includes `x op ANY (array)`, which is false
+        // for an empty array even if `x` is NULL.
         _ => false,
     }
 }

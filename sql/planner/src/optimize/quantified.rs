@@ -1,8 +1,10 @@
-//! Reduces an inequality with `ANY (array)` to a single bound, for index searches and pruning.
+//! Reduces an inequality with `ANY (array)` to a single bound, for index searches and partition
+//! pruning.
 //!
-//! `x < ANY (array)` is TRUE exactly where `x` is below the greatest element that is not NULL.
-//! Without such an element the bound is NULL, which matches nothing. Where they are not TRUE, one
-//! form may be FALSE and the other NULL, so the bound never replaces the condition itself.
+//! `x < ANY (array)` is TRUE exactly where `x` is below the array's greatest non-NULL element.
+//! Without such an element the bound is NULL, which matches nothing. When the two forms are not
+//! TRUE, one may be FALSE and the other NULL. So the bound only narrows the search, and never
+//! replaces the condition itself.
 
 use functions::TypeCatalog;
 use functions::type_catalog::element_type;
@@ -15,8 +17,8 @@ use crate::families::Family;
 use crate::intrinsics;
 use crate::walk::type_of;
 
-/// Matches `operand < ANY (array)`, or `<=`, `>` or `>=`, and returns `(operand, comparison,
-/// bound)`.
+/// Converts `operand < ANY (array)`, or the same with `<=`, `>` or `>=`, to a comparison with the
+/// array's greatest or least element. Returns `(operand, comparison, bound)`.
 pub fn any_as_bound<'e>(
     types: &dyn TypeCatalog,
     condition: &'e Expr,
@@ -30,8 +32,9 @@ pub fn any_as_bound<'e>(
     };
     let &[left, right] = &*function.arguments else { return None };
     let element = element_type(types, type_of(array).oid);
-    // The operator must order the elements as their own type does. Converting `timestamp` to
-    // `timestamptz` does not keep the order around a daylight saving gap.
+    // The bound is valid only if the operator orders the array's elements as their own type does.
+    // An operator that converts `timestamp` elements to `timestamptz` does not, around a daylight
+    // saving gap.
     if Family::of(element) != Family::of(right)
         || (left, right) == (oid::TIMESTAMPTZ, oid::TIMESTAMP)
     {

@@ -1,9 +1,9 @@
-//! Row goals. A *row goal* is the number of rows that a LIMIT, an EXISTS or a cursor is expected to
-//! read. This module estimates the cost of producing only those first rows.
+//! Estimates the cost of producing only the first rows of a result. A *row goal* is the number of
+//! rows that a LIMIT, an EXISTS or a cursor is expected to read.
 //!
-//! A goal passes down the tree in [`super::physical::Need::limit`], scaled by the factor by which
-//! each node reduces or multiplies its rows. These estimates are made on the logical tree, so that
-//! a choice between plans does not have to build each of them.
+//! The goal is passed down the tree in [`super::physical::Need::limit`]. Each node scales it by the
+//! factor by which the node reduces or multiplies its rows. The estimates are made on the logical
+//! tree, so that the planner can choose between plans without building each of them.
 
 use super::access::{Access, access_paths};
 use super::cost::{DISABLED, Settings};
@@ -133,8 +133,8 @@ pub(super) fn first_rows_cost(
     }
 }
 
-/// The cost of producing the first `fraction` of a join's rows in `order`. It assumes that the
-/// inner side can be searched by an index, unless reading all of it costs less.
+/// The cost of producing the first `fraction` of a join's rows in `order`. It assumes one index
+/// lookup in the inner side for each outer row, unless reading the whole inner side costs less.
 fn first_rows_of_join(
     planner: &Planner<'_>,
     join: &Join,
@@ -187,10 +187,10 @@ fn first_rows_of_union(
     streams.then_some(total)
 }
 
-/// Drops an access path if the same index can be searched by more conditions. The cost model could
-/// otherwise prefer the wider scan under a limit, because it assumes that matching rows are evenly
-/// spread. But the rows that match a condition on the index key are adjacent, and may be at the far
-/// end of the scan.
+/// Drops an access path if another path searches the same index by more conditions. Under a LIMIT,
+/// the cost model could otherwise prefer the wider scan, because it assumes that matching rows are
+/// evenly spread. But the rows that match a condition on the index key are adjacent, and may be at
+/// the far end of the scan.
 pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     let primary = table.relation.indexes.iter().position(|index| index.primary);
     let is_narrower = |one: &Access, other: &Access| {
@@ -207,8 +207,9 @@ pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     accesses.retain(|_| dropped.next() == Some(false));
 }
 
-/// The sort order that makes the groups of an aggregation adjacent, over its input's columns (see
-/// [`grouping_order`]). Returns `None` if the aggregation has grouping sets or no keys.
+/// Returns a sort order for the aggregation's input that makes the rows of each group adjacent; see
+/// [`grouping_order`] for the form of the result. Returns `None` if the aggregation has grouping
+/// sets or no keys.
 pub fn input_order(
     planner: &Planner<'_>,
     aggregation: &Aggregation,

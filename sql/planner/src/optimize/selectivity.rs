@@ -23,11 +23,11 @@ pub const MATCHES: f64 = 0.01;
 /// `LEAST_SHARE` of the table's rows, but at most `LEAST_ROWS` rows.
 const LEAST_SHARE: f64 = 0.0001;
 const LEAST_ROWS: f64 = 10.0;
-/// The least correlation between row order and value order at which a column counts as filled from
-/// a sequence.
+/// A column is assumed to be filled from a sequence if the correlation between its values and the
+/// order of the rows is at least this high.
 const SERIAL_CORRELATION: f64 = 0.9;
 
-/// The comparison operators of a sorted type.
+/// The six comparison operators of an ordered type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Equal,
@@ -176,20 +176,21 @@ impl Estimator<'_> {
         })
     }
 
-    /// The table reference that the column belongs to, identified by its first column id, and the
-    /// column's attribute number.
+    /// For a column that comes from a table, returns which occurrence of the table in the statement
+    /// it belongs to, and its attribute number. An occurrence is identified by the id of its first
+    /// column.
     pub fn instance(&self, id: ColumnId) -> Option<(ColumnId, AttributeNumber)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0 && facts.attribute > 0)?;
         // The columns of a table reference have consecutive ids.
         Some(((id + 1).checked_sub(facts.attribute as usize)?, facts.attribute))
     }
 
-    /// The rows of the column's table, if it was analyzed.
+    /// The estimated row count of the column's table, or `None` if the table has not been analyzed.
     pub fn table_rows(&self, id: ColumnId) -> Option<f64> {
         self.analyzed_and_added(id).map(|(analyzed, added)| analyzed + added)
     }
 
-    /// Distinct values of the column in its whole table.
+    /// Estimates the number of distinct values of the column in its whole table, before any filter.
     pub fn distinct(&self, id: ColumnId) -> f64 {
         let rows = self.table_rows(id).unwrap_or(self.rows).max(1.0);
         if self.unique(id) {
@@ -207,8 +208,8 @@ impl Estimator<'_> {
         if self.unique(id) {
             return (1.0 / self.rows.max(1.0)).min(1.0);
         }
-        // Estimate from the statistics of the whole table, even if this input has fewer rows: an
-        // n-distinct that is stored as a fraction is relative to the table's size.
+        // Use the distinct count of the whole table, even if this input has fewer rows. Statistics
+        // may store that count as a fraction, which is relative to the size of the table.
         let distinct = self.distinct(id);
         let known = self.column(id, |column| equal_fraction(column, distinct, value));
         known.unwrap_or_else(|| (1.0 / self.distinct(id)).max(1.0 / self.rows.max(1.0)).min(1.0))
@@ -270,8 +271,8 @@ impl Estimator<'_> {
         self.column(id, |column| column.null_fraction).unwrap_or(0.0)
     }
 
-    /// The frequency of a most common value, or 0 for any other value. `None` if the column has no
-    /// such list.
+    /// The fraction of rows that have `value`, if it is one of the column's most common values, and
+    /// otherwise 0. Returns `None` if the column has no list of most common values.
     fn common(&self, id: ColumnId, value: &Datum) -> Option<f64> {
         self.column(id, |column| {
             let known = column.most_common.iter().find(|known| same_datum(value, &known.0));
@@ -283,7 +284,8 @@ impl Estimator<'_> {
         })?
     }
 
-    /// The selectivity of a comparison. `column` and `value` are `None` where they are not known.
+    /// The selectivity of the comparison `column kind value`. `column` is `None` if that operand is
+    /// not a plain column, and `value` is `None` if its value is not known during planning.
     fn compared(&self, column: Option<ColumnId>, kind: Comparison, value: Option<&Datum>) -> f64 {
         match (kind, column) {
             (Comparison::Equal, Some(column)) => self.equal(column, value),
@@ -430,7 +432,8 @@ impl Estimator<'_> {
             _ => vec![one(None); 10],
         };
         match (kind, all) {
-            // The elements are assumed to be distinct, so their matches are disjoint.
+            // For `= ANY`, assume that the array's elements are distinct. No row then matches two
+            // of them, so their selectivities add up.
             (Some(Comparison::Equal), false) => each.iter().sum::<f64>().min(1.0),
             (Some(Comparison::NotEqual), true) => {
                 1.0 - each.iter().map(|kept| 1.0 - kept).sum::<f64>().min(1.0)
@@ -630,12 +633,13 @@ mod tests {
     fn selectivity_of_equality_with_a_parameter_is_the_average_frequency() {
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
         let four = [1, 2, 3, 4].map(|value| (Datum::Int4(value), 0.2)).to_vec();
-        // The list of most common values holds all values of the column.
+        // In this case, every value of the column is in the list of most common values.
         let whole = column(4.0, four);
         near(equal_fraction(&whole, 4.0, None), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(3))), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(9))), 0.0);
-        // The statistics list one most common value; the many other values are not listed.
+        // In this case, the statistics list one most common value, and the column's many other
+        // values are not listed.
         let mixed = column(-0.5, vec![(Datum::Int4(1), 0.3)]);
         near(equal_fraction(&mixed, 500.0, None), 0.8 / 500.0);
         near(equal_fraction(&mixed, 500.0, Some(&Datum::Int4(9))), 0.5 / 499.0);

@@ -53,8 +53,9 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
 }
 
-/// Turns a semi-join whose left side is not a table into an inner join with the subquery's distinct
-/// values, if that is cheaper.
+/// Turns a semi-join into an inner join with the distinct values of its subquery, so that these
+/// values can drive lookups in the left side. Does so only if it is cheaper, and if the left side
+/// is not a plain table.
 pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     for input in node.inputs_mut() {
         drive_by_subqueries(planner, input);
@@ -77,8 +78,8 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     }
 }
 
-/// The cost of producing only the first rows that the parent needs, by reading the left table in
-/// the wanted order and looking up each row's match in the subquery's table.
+/// The cost of a semi-join if the parent node reads only its first rows. The plan assumed reads the
+/// left table in the wanted order, and looks up each row's match in the subquery's table.
 fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;
@@ -89,9 +90,9 @@ fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64>
     Some(first_rows_cost(planner, &join.left, &need.order, fraction)? + lookups)
 }
 
-/// Returns the subquery's column in an equality condition of a semi-join. The equality must agree
-/// with the one that DISTINCT uses for that column, so that each left row matches at most one
-/// distinct value, and no match is lost.
+/// For an equality condition of a semi-join, returns the operand that is a column of the subquery.
+/// The operator must be the same equality that DISTINCT uses for that column. Each left row then
+/// matches at most one of the column's distinct values, and no match is lost.
 fn right_key(term: &Expr, join: &Join) -> Option<ColumnId> {
     equal_sides(term, &join.left, &join.right)?;
     Family::of_comparison(term)?;

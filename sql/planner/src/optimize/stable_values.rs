@@ -1,8 +1,9 @@
-//! The present value of an expression such as `now() - interval '1 hour'`, for estimates.
+//! Computes the current value of an expression such as `now() - interval '1 hour'`, for use in
+//! selectivity estimates.
 //!
-//! The value never enters the plan, which evaluates the expression on each execution. So it may be
-//! approximate, but computing it must have no side effect: only built-in functions are called, and
-//! an error means that the value is unknown.
+//! The value is not stored in the plan, which evaluates the expression on each execution, so it may
+//! be approximate. But computing it must have no side effect: only built-in functions are called,
+//! and an error just means that the value is unknown.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -93,8 +94,8 @@ fn invoke(call: &Call, arguments: &[Datum], context: &dyn EvalContext) -> Option
     }
 }
 
-/// Whether a call has no side effect. Stability is not enough: `txid_current` assigns an id, and
-/// system functions may make RPCs.
+/// Whether a call has no side effect. Being declared STABLE is not enough: `txid_current` assigns a
+/// transaction id, and system functions may make RPCs.
 fn is_side_effect_free(call: &Call) -> bool {
     let function: &FunctionDef = &call.function;
     let is_time = |ty: &types::Oid| matches!(*ty, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);

@@ -26,7 +26,8 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     for input in node.inputs_mut() {
         flatten(input, columns);
     }
-    // Move the conditions of an inner join to a filter above it, which is handled below.
+    // If the conditions of an inner join contain a subquery, move them to a filter above the join.
+    // The code below converts the subqueries of filters.
     if let Logical::Join(join) = node
         && join.kind == JoinKind::Inner
         && join.on.iter().any(is_sublink)
@@ -79,8 +80,8 @@ fn is_sublink(term: &Expr) -> bool {
     matches!(test, Expr::SubPlan(_))
 }
 
-/// Whether a subquery occurs more than once (as an operand of BETWEEN). It cannot become a join
-/// then, because its column ids would be duplicated.
+/// Whether the same subquery occurs more than once in the expressions, as happens when it is an
+/// operand of BETWEEN. It cannot become a join then, because its column ids would be duplicated.
 fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
     let mut found = Vec::new();
     for expr in expressions {
@@ -128,9 +129,9 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
-    // In an IN subquery, and in an EXISTS with LIMIT or DISTINCT, the conditions that refer to the
-    // outer query must take effect first: the other conditions must not raise an error for a row
-    // that those conditions exclude.
+    // Whether the subquery's conditions on the outer row must be applied before its other
+    // conditions, so that the others raise no error for a row that does not match the outer row.
+    // This is required for IN, and for an EXISTS with LIMIT or DISTINCT.
     let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
@@ -185,10 +186,10 @@ fn is_positive(count: &Expr) -> bool {
     matches!(unwidened(count), Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
 }
 
-/// Returns the join conditions for a correlated IN subquery whose comparisons are `tests`.
-/// Conditions that may raise an error must be evaluated only for the rows that match the outer row.
-/// They are wrapped in a CASE, which keeps them from becoming hash keys or filters of the inner
-/// table.
+/// Builds the join conditions for a correlated IN subquery. `tests` are the comparisons of the IN
+/// operand with the subquery's output. Conditions that may raise an error must be evaluated only
+/// for the rows that match the outer row. So they are wrapped in a CASE, which keeps them from
+/// becoming hash keys or filters of the inner table.
 fn correlated_in(
     input: &mut Logical,
     mut tests: Vec<Expr>,
@@ -202,8 +203,8 @@ fn correlated_in(
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
     // Move the comparisons that may raise an error to `fallible`, except those that can fail only
-    // by integer overflow. These stay usable as hash keys; without them, the join would be
-    // quadratic in the number of rows that share a correlation value.
+    // by integer overflow. The exceptions stay usable as hash keys; without them, the join would be
+    // quadratic in the number of rows that match the same outer values.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
         tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
@@ -218,8 +219,8 @@ fn correlated_in(
     on
 }
 
-/// Whether the condition may raise an error. An equality between two expressions over columns does
-/// not count, because a join within the subquery could need it as its key.
+/// Whether the condition may raise an error. An equality with columns on both sides is treated as
+/// safe, because a join within the subquery could need it as its key.
 pub fn is_fallible_filter(term: &Expr) -> bool {
     let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
     may_fail(term)
@@ -227,12 +228,13 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
             if is_variable(left) && is_variable(right))
 }
 
-/// Whether reading all rows of a subquery could fail although reading the matches of one outer row
-/// would not.
+/// Whether computing all rows of a subquery, as a join does, could raise an error that computing
+/// only the matches of one outer row would not.
 pub fn may_fail_within(node: &mut Logical) -> bool {
     match node {
-        // Before predicate pushdown, a table's filter holds only row-level security policies. They
-        // are evaluated for all rows whether or not the subquery becomes a join.
+        // A table scan adds no risk of errors. Predicate pushdown has not run yet, so its filter
+        // holds only row-level security policies, and these are evaluated for all rows whether or
+        // not the subquery becomes a join.
         Logical::Table(_) => false,
         Logical::Filter { .. }
         | Logical::Barrier { .. }
@@ -243,8 +245,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
             node.expressions_mut(&mut |expr| found = found || may_fail(expr));
             found || node.inputs_mut().into_iter().any(may_fail_within)
         }
-        // These nodes need no inspection: they are computed in full whether or not the subquery
-        // becomes a join, unless they have LATERAL references.
+        // Do not inspect these nodes. Turning the subquery into a join cannot make them raise new
+        // errors: unless they have LATERAL references, they are computed in full either way.
         Logical::Values { .. }
         | Logical::Function { .. }
         | Logical::Cte { .. }
@@ -265,9 +267,9 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
     }
 }
 
-/// Whether the subquery only scans, joins, filters, projects and sorts. No row then depends on
-/// other rows, as it would under GROUP BY or LIMIT, so conditions can be pulled out of the
-/// subquery.
+/// Whether the subquery only scans, joins, filters, projects and sorts. Its conditions can then be
+/// pulled out of it, because no output row depends on other rows, as it would under GROUP BY or
+/// LIMIT.
 pub fn is_plain(node: &Logical) -> bool {
     match node {
         Logical::Table(_)
@@ -284,9 +286,9 @@ pub fn is_plain(node: &Logical) -> bool {
     }
 }
 
-/// Replaces a subplan's execution parameters by the outer columns that they stand for. For a nested
-/// subquery, only the values of its parameter list are replaced; its own tree keeps reading its own
-/// slots.
+/// Rewrites a subquery's tree to refer directly to the outer columns, instead of to the execution
+/// parameters through which `plan` passes them. In a nested subquery, only the list of values
+/// passed to it is rewritten; its own tree keeps reading its own parameters.
 pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     node.expressions_mut(&mut |expr| {
         walk::replace(expr, &mut |part| match part {
@@ -335,8 +337,8 @@ pub fn uses_outer(node: &mut Logical, is_outer: &dyn Fn(ColumnId) -> bool) -> bo
     used.into_iter().any(is_outer)
 }
 
-/// Rewrites `ctid IN (SELECT … LIMIT n)` to look up those rows instead of scanning the table.
-/// Returns any other join unchanged.
+/// Rewrites the semi-join for `ctid IN (SELECT … LIMIT n)` so that it looks up the rows that the
+/// subquery names, instead of scanning the table. Returns any other join unchanged.
 fn by_row_keys(join: Join) -> Logical {
     if let (JoinKind::Semi, Logical::Table(table), Logical::Limit(_), [term]) =
         (join.kind, &join.left, &join.right, join.on.as_slice())

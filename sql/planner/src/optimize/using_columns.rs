@@ -1,10 +1,11 @@
 //! Derives a filter for each side of a FULL JOIN from a condition on its USING column.
 //!
 //! The USING column is `COALESCE(l, r)`, and the join requires `l = r`. Suppose that a condition
-//! has the same result for all equal values, and rejects the key of an input row. Then it rejects
-//! every joined row that contains this input row. It also rejects the rows of the other side that
-//! become unmatched if the input row is removed, because they have an equal key. So each side can
-//! be filtered before the join, as long as the condition also stays above the join.
+//! gives the same result for all equal values, and that it rejects the key of some input row. Then
+//! it rejects every joined row that contains this input row. Removing the input row may leave rows
+//! of the other side unmatched, but they have an equal key, so the condition rejects them too. Each
+//! side can therefore be filtered before the join, as long as the condition is also kept above the
+//! join.
 
 use functions::FunctionDef;
 
@@ -17,7 +18,8 @@ use crate::families::Family;
 use crate::logical::Logical;
 use crate::walk;
 
-/// The filters for the left and the right side that follow from a `condition` above the join.
+/// Derives a filter for the left and for the right side of a FULL JOIN from `condition`, which
+/// tests a USING column above the join.
 pub fn side_filters(condition: &Expr, on: &[Expr], sides: [&Logical; 2]) -> Option<[Expr; 2]> {
     let merged = first_coalesce(condition)?;
     let Expr::Coalesce { arguments, .. } = merged else { return None };
@@ -60,8 +62,8 @@ fn equated_family(term: &Expr, [left, right]: [&Expr; 2]) -> Option<Family> {
         .filter(|_| is(a, left) && is(b, right) || is(a, right) && is(b, left))
 }
 
-/// Whether the condition does nothing but compare `key`, as a value of type family `family`, with
-/// values that are the same for all rows. Such a condition gives the same result for equal keys,
+/// Whether the condition only compares `key` with values that are the same for all rows, and only
+/// by operators of the type family `family`. Such a condition gives the same result for equal keys,
 /// and raises no error for any key.
 fn only_compares(condition: &Expr, key: &Expr, family: Family) -> bool {
     limits::check();

@@ -107,7 +107,8 @@ fn growth(call: &WindowCall) -> Option<Growth> {
     }
 }
 
-/// An upper bound on a window function, which PostgreSQL calls a run condition.
+/// A condition that puts an upper bound on a window function, such as `rank() <= 10`. PostgreSQL
+/// calls it a run condition.
 struct RunCondition<'e> {
     column: &'e Expr,
     growth: Growth,
@@ -152,9 +153,9 @@ pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     else {
         return window;
     };
-    // `rank <= n` becomes `LIMIT n WITH TIES`, with `GREATEST(rank, n)` as the tie key. The first n
-    // rows have a rank of at most n, so their key is n. A later row has the same key exactly if its
-    // rank is at most n too.
+    // `rank <= n` becomes `LIMIT n WITH TIES`, where ties are decided by `GREATEST(rank, n)`. The
+    // first n rows have a rank of at most n, so that expression is n for them. A later row ties
+    // with them exactly if its rank is at most n too.
     let with_ties = (growth == Growth::EachPeerGroup)
         .then(|| vec![ascending(greatest(column.clone(), bound.clone()))]);
     Logical::Limit(Box::new(Limit { input: window, limit: Some(bound), offset: None, with_ties }))

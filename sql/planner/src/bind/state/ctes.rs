@@ -9,15 +9,16 @@ struct VisibleCte {
     kind: CteKind,
 }
 
-/// Entries that [`CteScope::suspend`] took out of scope.
+/// The WITH queries that [`CteScope::suspend`] temporarily took out of scope.
 pub struct SuspendedCtes(Vec<VisibleCte>);
 
 /// A stack of WITH queries, innermost last. Entries are addressed by position.
 #[derive(Default)]
 pub struct CteScope {
     visible: Vec<VisibleCte>,
-    /// The names of the WITH queries that follow the ones being bound in their clauses. They are
-    /// used only for the hint in an error about a forward reference.
+    /// The names of the WITH queries that are not in scope yet, because they come later in a WITH
+    /// clause that is being bound. They are used only for the hint in an error about a forward
+    /// reference.
     later: Vec<String>,
 }
 
@@ -51,7 +52,7 @@ impl CteScope {
         self.visible[position].kind = kind;
     }
 
-    /// Takes all but the first `count` entries out of scope.
+    /// Temporarily takes all but the first `count` WITH queries out of scope.
     pub fn suspend(&mut self, count: usize) -> SuspendedCtes {
         SuspendedCtes(self.visible.split_off(count))
     }

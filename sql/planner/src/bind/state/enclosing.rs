@@ -1,5 +1,5 @@
-//! Counts the outer joins and set operations around the node being bound. They restrict row locks
-//! and recursive references.
+//! Counts the outer joins and set operations that enclose the syntax being bound. Inside some of
+//! these constructs, FOR UPDATE and the self-reference of a recursive query are not allowed.
 
 use syntax::ast::{SetOperation, SetOperator};
 
@@ -15,13 +15,15 @@ pub struct Enclosing {
 }
 
 impl Enclosing {
-    /// The nesting counts that apply inside one side of a join.
+    /// Returns the counts of enclosing constructs as seen from inside one side of a join.
+    /// `is_nullable` tells whether that side is the nullable side of an outer join.
     pub fn in_join_side(mut self, is_nullable: bool) -> Enclosing {
         self.nullable_sides += usize::from(is_nullable);
         self
     }
 
-    /// The nesting counts that apply inside the left operand of a set operation.
+    /// Returns the counts of enclosing constructs as seen from inside the left operand of this set
+    /// operation.
     pub fn in_left_arm(mut self, operation: &SetOperation) -> Enclosing {
         match operation.operator {
             SetOperator::Union => {}
@@ -31,7 +33,8 @@ impl Enclosing {
         self
     }
 
-    /// The nesting counts that apply inside the right operand of a set operation.
+    /// Returns the counts of enclosing constructs as seen from inside the right operand of this set
+    /// operation.
     pub fn in_right_arm(mut self, operation: &SetOperation) -> Enclosing {
         match operation.operator {
             SetOperator::Union => {}
@@ -47,8 +50,8 @@ impl Enclosing {
         self.nullable_sides > outer.nullable_sides
     }
 
-    /// If the binder has entered an outer join, INTERSECT or EXCEPT since it saved the state
-    /// `outer`, returns the words that name this construct in an error message.
+    /// Returns the words for an error message, such as "within EXCEPT", if the binder has entered
+    /// an outer join, INTERSECT or EXCEPT since it saved the state `outer`.
     pub fn construct_since(self, outer: Enclosing) -> Option<&'static str> {
         if self.is_nullable_since(outer) {
             Some("within an outer join")

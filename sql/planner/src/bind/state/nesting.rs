@@ -5,13 +5,15 @@ use types::{SqlError, SqlResult, sqlstate};
 /// How deeply expressions and queries may nest.
 const MAXIMUM_DEPTH: usize = 400;
 
-/// The maximum height of a bound tree, including the chains that are built iteratively.
+/// The maximum height of a tree that the binder builds. It also covers long chains, such as `a + b
+/// + c + …`, which are built in a loop and so do not count toward the recursion limit.
 pub const MAXIMUM_HEIGHT: usize = 10_000;
 
 #[derive(Default)]
 pub struct Nesting {
     depth: usize,
-    /// An upper bound on the height of the subtrees bound at the current depth.
+    /// An upper bound on the height of the subtrees that have been bound so far at the current
+    /// recursion depth.
     height: usize,
 }
 
@@ -20,7 +22,9 @@ impl Nesting {
         self.depth
     }
 
-    /// Descends into a subtree. Returns the height of its siblings, for [`Nesting::leave`].
+    /// Records that the binder descends into a subtree, and fails if the depth limit is reached.
+    /// Returns the height of the sibling subtrees bound so far, which the caller must pass to
+    /// [`Nesting::leave`].
     pub fn enter(&mut self) -> SqlResult<usize> {
         if self.depth >= MAXIMUM_DEPTH {
             return Err(SqlError::new(

@@ -12,7 +12,7 @@ const MAXIMUM_PARAMETERS: usize = 65_535;
 pub struct Parameters {
     /// The type of each parameter, or `None` until a use of the parameter determines it.
     types: Vec<Option<SqlType>>,
-    /// Any reference to a parameter is an error.
+    /// If set, any reference to a parameter such as `$1` is an error.
     are_forbidden: bool,
 }
 
@@ -23,7 +23,8 @@ impl Parameters {
         Parameters { types: declared.iter().map(known).collect(), are_forbidden }
     }
 
-    /// Binds `$number`. Unless `declared_only` is set, this also declares the parameter.
+    /// Binds a reference to the parameter `$number`. A parameter that was not declared is added to
+    /// the statement, or is an error if `declared_only` is set.
     pub fn reference(
         &mut self,
         number: u32,

@@ -42,7 +42,7 @@ impl Privileges {
         }
     }
 
-    /// Records that the statement accesses the relation in this way.
+    /// Records that the statement needs the privilege for this kind of access to the relation.
     pub fn require(&mut self, relation: &Arc<Relation>, access: Access) {
         if self.entry(relation.oid, access).is_none() {
             self.relations.push(RelationUse {
@@ -73,9 +73,9 @@ impl Privileges {
         self.require(target, Access::Select);
     }
 
-    /// Requires SELECT on a column. Does nothing unless a SELECT access to the table was recorded
-    /// before, or if `table` is 0, which denotes a computed column. An `attribute` of 0 means that
-    /// SELECT on any column suffices.
+    /// Records that the statement needs SELECT on a column. An `attribute` of 0 means that SELECT
+    /// on any column of the table suffices. Does nothing if no SELECT access to the table has been
+    /// recorded, or if `table` is 0, which denotes a computed column.
     pub fn require_column(&mut self, table: Oid, attribute: AttributeNumber) {
         if table != 0 {
             self.add_column(table, Access::Select, attribute);

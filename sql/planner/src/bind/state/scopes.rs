@@ -13,8 +13,9 @@ pub struct Scopes {
     probe: Option<AggregateProbe>,
 }
 
-/// The state of a trial binding of an aggregate's arguments, which determines the query level that
-/// the aggregate belongs to.
+/// The state of a trial binding of an aggregate's arguments. The trial finds out whose columns the
+/// arguments use, which determines whether the aggregate belongs to the current query or to an
+/// outer one.
 struct AggregateProbe {
     /// The query level that contains the aggregate call.
     level: usize,
@@ -23,11 +24,12 @@ struct AggregateProbe {
     innermost_used: Option<usize>,
 }
 
-/// Levels that [`Scopes::suspend`] took out of scope.
+/// The query levels that [`Scopes::suspend`] temporarily took out of scope.
 pub struct SuspendedLevels(Vec<Level>);
 
-/// Records how long the lists of one query level were, so that whatever binding an expression
-/// appends to them can be removed again.
+/// The lengths of one query level's lists (of column references, aggregate calls and so on) at some
+/// point during binding. Truncating the lists to these lengths undoes the binding done since that
+/// point.
 pub struct LevelCheckpoint {
     references: usize,
     sets: usize,
@@ -51,7 +53,8 @@ impl Scopes {
         self.levels.len()
     }
 
-    /// The innermost level. An expression outside any query gets an empty one.
+    /// The innermost query level. If there is none, as for an expression outside any query, an
+    /// empty level is created.
     pub fn current(&mut self) -> &mut Level {
         if self.levels.is_empty() {
             self.push(Boundary::Open);
@@ -66,7 +69,8 @@ impl Scopes {
         &mut self.levels[position]
     }
 
-    /// Closes the innermost level, and returns its boundary.
+    /// Closes the innermost query level. Returns its `Boundary`, which for a subquery lists the
+    /// outer values that it uses.
     pub fn pop(&mut self) -> Option<Boundary> {
         self.levels.pop().map(|level| level.boundary)
     }
@@ -75,7 +79,7 @@ impl Scopes {
         self.levels.truncate(depth);
     }
 
-    /// Takes all but the first `depth` levels out of scope.
+    /// Temporarily takes all but the outermost `depth` query levels out of scope.
     pub fn suspend(&mut self, depth: usize) -> SuspendedLevels {
         SuspendedLevels(self.levels.split_off(depth.min(self.levels.len())))
     }
@@ -84,8 +88,9 @@ impl Scopes {
         self.levels.extend(suspended.0);
     }
 
-    /// Hides the names of all but the first `depth` levels. Unlike suspended levels, hidden ones
-    /// still pass parameters inward. Returns the previous flags for [`Scopes::unhide`].
+    /// Hides the names in all but the outermost `depth` query levels from name lookup. The hidden
+    /// levels stay on the stack, so they still pass outer values to their subqueries. Returns the
+    /// previous `hidden` flags, for [`Scopes::unhide`].
     pub fn hide(&mut self, depth: usize) -> Vec<bool> {
         let inner = self.levels.iter_mut().skip(depth);
         inner.map(|level| std::mem::replace(&mut level.hidden, true)).collect()
@@ -97,7 +102,8 @@ impl Scopes {
         }
     }
 
-    /// Records that the columns in `expr`, which belong to level `found`, are referenced.
+    /// Records a reference to the columns in `expr`. `found` is the query level that these columns
+    /// belong to.
     pub fn note_reference(&mut self, found: usize, expr: &Expr, location: u32) {
         if let Some(probe) = self.probe.as_mut().filter(|probe| found <= probe.level) {
             probe.innermost_used = probe.innermost_used.max(Some(found));
@@ -108,8 +114,8 @@ impl Scopes {
         }
     }
 
-    /// Makes `expr`, a value of the outer query level `found`, available at the innermost level, by
-    /// passing it as a parameter to each subquery in between.
+    /// Makes `expr`, a value of the outer query at level `found`, available to the innermost query.
+    /// Each subquery in between receives the value as a parameter.
     pub fn pass_inward(&mut self, found: usize, mut expr: Expr, columns: &mut Columns) -> Expr {
         for level in &mut self.levels[found + 1..] {
             let Boundary::SubPlan(parameters) = &mut level.boundary else { continue };
@@ -127,8 +133,8 @@ impl Scopes {
         expr
     }
 
-    /// Starts tracking the levels that an aggregate's arguments use. Returns `false` without doing
-    /// so if there is no outer level, or if the call is inside another aggregate.
+    /// Starts recording which query levels an aggregate's arguments refer to. Returns `false`
+    /// without doing so if there is no outer query, or if the call is inside another aggregate.
     pub fn begin_aggregate_probe(&mut self) -> bool {
         let level = self.levels.len().saturating_sub(1);
         if level == 0 || self.levels[level].in_aggregate || self.probe.is_some() {

@@ -8,7 +8,8 @@ use crate::CatalogView;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TextOrigin {
     Statement,
-    /// A definition from the catalog. Its names were checked when it was stored.
+    /// A definition from the catalog, such as a view's query. Privileges on the schemas that it
+    /// names were checked when it was stored.
     Catalog,
     /// A default, constraint, index key or generation expression from the catalog. It cannot refer
     /// to variables, and the columns that it reads need no SELECT privilege.

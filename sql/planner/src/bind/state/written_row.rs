@@ -11,7 +11,8 @@ use crate::walk;
 
 #[derive(Default)]
 pub struct WrittenRow {
-    /// The plan columns of the row's old and new versions.
+    /// The ranges of column ids of the written row: one range for each of its versions, old and
+    /// new.
     versions: Vec<Range<ColumnId>>,
     is_read: bool,
 }
@@ -23,7 +24,8 @@ impl WrittenRow {
         self.versions.push(first..system_columns(first, relation.columns.len()).end);
     }
 
-    /// Marks the row as read if the expression uses one of its columns.
+    /// Records that the statement reads the row that it writes, if the expression uses a column of
+    /// that row.
     pub fn note_reference(&mut self, expr: &Expr) {
         if !self.is_read && !self.versions.is_empty() {
             let is_own = |id: ColumnId| self.versions.iter().any(|row| row.contains(&id));
@@ -35,7 +37,8 @@ impl WrittenRow {
         self.is_read = true;
     }
 
-    /// Stops tracking, and returns whether the row was read.
+    /// Stops tracking reads of the row that the statement writes, and returns whether any
+    /// expression read it.
     pub fn finish(&mut self) -> bool {
         std::mem::take(self).is_read
     }

@@ -172,8 +172,8 @@ fn depends_on_cast(builder: &mut Builder<'_>, source: Oid, target: Oid) -> Optio
     Some(path)
 }
 
-/// Recovers the type of a row constructor's field from its node. The OID is 0 if the node does not
-/// record it.
+/// Pairs a field of a row constructor with its type, which is derived from the field's node. The
+/// type's OID is 0 if the node does not record a type.
 fn row_field(node: Node) -> Typed {
     let ty = match &node {
         Node::Constant { ty, .. } => SqlType::with_modifier(ty.oid, ty.modifier),

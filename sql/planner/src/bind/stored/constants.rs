@@ -74,8 +74,9 @@ pub(super) fn parse_constant(
     let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
     if builder.context.input != Input::Statement {
         let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
-        // A literal such as 'now' in a definition that was stored as text is evaluated at each use,
-        // and applications may rely on that. Keep that behaviour by storing a cast from text.
+        // If the definition was stored as text, a literal such as 'now' in it has been evaluated at
+        // each use, and applications may rely on that. Keep that behaviour by storing a cast from
+        // text instead of a constant.
         if reads_clock {
             return add_cast(builder, constant(SqlType::new(oid::TEXT), literal), ty);
         }
@@ -84,7 +85,8 @@ pub(super) fn parse_constant(
             return Ok(constant(ty, literal));
         }
     }
-    // Only an interval's modifier changes how its text is read.
+    // Pass the type modifier only for `interval`, the only type for which it changes how the text
+    // is parsed.
     let modifier = if ty.oid == oid::INTERVAL { ty.modifier } else { -1 };
     let datum = input(builder.context.view.evaluation(), ty.oid, text, modifier)?;
     Ok(constant(ty, build_value(builder, ty.oid, &datum)?))

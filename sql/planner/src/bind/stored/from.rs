@@ -19,7 +19,8 @@ use crate::bind::column_names::figure_name;
 use crate::bind::from::lookup_relation;
 use crate::resolve_type;
 
-/// The data about a FROM item that column references need, in addition to its [`Range`].
+/// What the builder must remember about a FROM item, besides its [`Range`] (range table entry), to
+/// build references to its columns.
 #[derive(Default)]
 pub(super) struct BuiltItem {
     range: usize,
@@ -30,7 +31,8 @@ pub(super) struct BuiltItem {
     substitutes: HashMap<usize, ColumnNote>,
     /// For a function in FROM: the composite type that it returns.
     composite: Oid,
-    /// For a function in FROM: the [`RangeColumn::field`] value of each of its columns.
+    /// For a function in FROM: which field of the function's composite result each column is, if
+    /// any, in the form of [`RangeColumn::field`].
     fields: Vec<Option<(usize, usize)>>,
 }
 
@@ -38,8 +40,8 @@ fn note_for_item(builder: &Builder<'_>, item: &ast::FromItem) -> SqlResult<ItemN
     builder.notes.item(item).cloned().ok_or_else(|| unstorable("this FROM item"))
 }
 
-/// Builds a FROM item. `first_range` is the position in `builder.ranges` at which the FROM items of
-/// the same query begin.
+/// Builds the stored form of a FROM item. `first_range` is the position in `builder.ranges` of the
+/// first FROM item of the same query.
 pub(super) fn build_from_item(
     builder: &mut Builder<'_>,
     item: &ast::FromItem,

@@ -1,8 +1,8 @@
-//! Binds a definition for storage in the catalog.
+//! Binds a definition, such as a view or a constraint, to the form in which the catalog stores it.
 //!
-//! The ordinary binder does the analysis, and records in [`Notes`] what each node resolved to. A
-//! `Builder` then combines the syntax tree and the notes into a [`Tree`]. Plans cannot be stored
-//! instead: they lose the shape of the query, and change with every release.
+//! The ordinary binder analyzes the definition, and records in [`Notes`] what each syntax node
+//! resolved to. A `Builder` then combines the syntax tree and these notes into a [`Tree`]. Plans
+//! cannot be stored instead: they lose the shape of the query, and change with every release.
 
 mod calls;
 mod casts;
@@ -51,12 +51,12 @@ pub(super) use notes::Notes;
 pub enum Input {
     /// The user's statement.
     Statement,
-    /// SQL text of a definition that the catalog does not store in bound form. Constants that
-    /// depend on session settings stay as written, instead of being evaluated.
+    /// The SQL text of an existing definition that the catalog stores as text, not in bound form.
+    /// Constants that depend on session settings stay as written, instead of being evaluated.
     Stored,
-    /// SQL text of a definition that the catalog does not yet store in bound form. Unlike with
-    /// `Stored`, constants that depend on session settings are evaluated under the current
-    /// settings.
+    /// The SQL text of an existing definition that is being converted to the bound form in which
+    /// the catalog stores definitions. Unlike with `Stored`, constants that depend on session
+    /// settings are evaluated under the current settings.
     Migration,
 }
 
@@ -71,7 +71,8 @@ pub struct Context<'a> {
     pub input: Input,
 }
 
-/// A bound tree, with the properties that DDL validates.
+/// A definition in the bound form that the catalog stores, with the properties that DDL statements
+/// must check.
 #[derive(Clone)]
 pub struct BoundDefinition {
     pub tree: Tree,
@@ -84,24 +85,30 @@ pub struct BoundDefinition {
 pub struct Properties {
     /// The functions that the definition uses through calls, operators and user-defined casts.
     pub functions: Vec<FunctionRef>,
-    /// A built-in cast or a keyword such as CURRENT_DATE depends on the session.
+    /// Whether the definition depends on the session through a built-in construct, such as a cast
+    /// that uses a setting, or CURRENT_DATE.
     pub reads_session: bool,
-    /// A constant would have another value under another DateStyle, IntervalStyle or TimeZone.
+    /// Whether the definition has a constant whose value depends on DateStyle, IntervalStyle or
+    /// TimeZone.
     pub has_ambiguous_constant: bool,
-    /// The definition has a non-strict construct, which may return a value for a NULL argument.
+    /// Whether the definition has a construct that is not strict, that is, one that may return a
+    /// non-NULL value for a NULL argument.
     pub is_lax: bool,
     pub has_subqueries: bool,
-    /// The select list of the outermost query calls an aggregate, window or set-returning function.
+    /// Whether the select list of the outermost query calls an aggregate, window or set-returning
+    /// function.
     pub selects_across_rows: bool,
-    /// AT TIME ZONE is applied with something other than the constant UTC.
+    /// Whether the definition uses AT TIME ZONE with any zone other than the constant UTC.
     pub converts_time_zone: bool,
-    /// The definition has both a value under the collation `C` and a locale-dependent function.
+    /// Whether the definition contains both a value with the collation `C` and a function whose
+    /// result depends on the locale.
     pub uses_ascii_locale: bool,
     pub parameters: BTreeSet<usize>,
     /// The columns that the definition reads from a trigger's NEW row. A `None` entry stands for
     /// the whole row.
     pub new_columns: Vec<Option<String>>,
-    /// The value has no assignment cast to the type that its usage requires.
+    /// Whether the expression's value cannot be cast, by an assignment cast, to the type that it
+    /// must have, such as the column's type for a default.
     pub is_unassignable: bool,
 }
 
@@ -123,21 +130,23 @@ struct Typed {
     ty: SqlType,
 }
 
-/// Builds a [`Tree`] from the numbered syntax and the notes that the binder took.
+/// Builds the [`Tree`] that the catalog stores for a definition. Its inputs are the syntax tree,
+/// whose nodes have been numbered, and the binder's record of what each node resolved to.
 struct Builder<'a> {
     binder: Binder<'a>,
     notes: Notes,
     context: Context<'a>,
     ranges: Vec<Range>,
-    /// The FROM items built so far, by node number.
+    /// The FROM items built so far, keyed by the number of their syntax node.
     items: HashMap<u32, from::BuiltItem>,
-    /// For every column read so far, the position of its FROM item in `ranges`. `None` stands for
-    /// the row of the table that owns the definition.
+    /// For every column that the definition has referred to so far, the position of the column's
+    /// FROM item in `ranges`. `None` stands for a column of the table that the definition belongs
+    /// to.
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,
-    /// The kinds of the functions that the current query has called, outside its subqueries and
-    /// FROM clause.
+    /// The kind (scalar, aggregate and so on) of each function that the query being built calls.
+    /// Calls in its subqueries and its FROM clause are not included.
     called: Vec<functions::FunctionKind>,
     properties: Properties,
 }
@@ -157,8 +166,9 @@ impl<'a> Context<'a> {
         let numbered = numbering::expression(expr);
         let mut binder = self.binder(&[]);
         let (ty, is_assignable) = self.analyze(&mut binder, &numbered).map_err(|failure| {
-            // The numbered copy has node numbers in place of text locations. Bind the original
-            // expression again, to get the error with its real location.
+            // In `numbered`, node numbers have replaced the text locations, so this error has no
+            // usable location. Bind the original expression to get the same error with its real
+            // location.
             self.analyze(&mut self.binder(&[]), expr).err().unwrap_or(without_location(failure))
         })?;
         let mut builder = Builder::new(binder, self);
@@ -207,8 +217,8 @@ impl<'a> Context<'a> {
         self.statements(&statements).map_err(without_location)
     }
 
-    /// Repairs a default from the first release, which stored `'abc'` for a `char(3)` or `bit(3)`
-    /// with a cast to length 1.
+    /// Repairs a column default stored by the first release. That release wrongly stored a literal
+    /// such as `'abc'`, for a `char(3)` or `bit(3)` column, with a cast to length 1.
     fn repaired(self, mut expr: ast::Expr) -> ast::Expr {
         if matches!(self.usage, Usage::Default(_))
             && let ast::Expr::TypeCast(cast) = &mut expr
@@ -238,9 +248,9 @@ impl<'a> Context<'a> {
     fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
 
-        // Treat a trigger condition or function body that is being migrated like a user's
-        // statement, so that schema privileges are checked. It may have been stored without that
-        // check.
+        // When a trigger condition or function body is converted from stored text to bound form,
+        // treat it like a user's statement, so that schema privileges are checked. The text may
+        // have been stored without that check.
         let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
         let origin = match self.input {
             Input::Statement => TextOrigin::Statement,
@@ -257,8 +267,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Binds an expression. Returns its type and a flag, which is `false` if the expression's use
-    /// (such as a column default) needs an assignment cast that does not exist.
+    /// Binds an expression. Returns its type, and whether it can be assigned where it is used. For
+    /// example, the flag is `false` for a column default that has no assignment cast to the
+    /// column's type.
     fn analyze(self, binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<(SqlType, bool)> {
         self.open_scope(binder)?;
         let (clause, condition) = match self.usage {

@@ -19,7 +19,8 @@ use crate::bind::from::lookup_relation;
 
 /// The clauses that INSERT, UPDATE and DELETE share.
 pub(super) struct Shape<'s> {
-    /// The node number of the target table. EXCLUDED has the next number.
+    /// The number that identifies the target table's syntax node. The EXCLUDED row of ON CONFLICT
+    /// has the next number.
     pub number: u32,
     pub table: &'s ast::ObjectName,
     pub alias: Option<&'s String>,
@@ -141,8 +142,8 @@ fn record_written_columns(
     columns.iter().map(|column| column.number).collect()
 }
 
-/// Builds the stored form of the values that are assigned to the first of `columns`, in order. The
-/// list may contain DEFAULT and `t.*`.
+/// Builds the stored form of a list of values, which are assigned in order to the leading columns
+/// of `columns`. The list may contain DEFAULT and `t.*`.
 fn build_column_values(
     builder: &mut Builder<'_>,
     values: &[ast::Expr],
@@ -280,8 +281,8 @@ fn build_assignments(
             .collect::<SqlResult<Vec<_>>>()?;
         let numbers = record_written_columns(builder, table, &columns);
         match values {
-            // Build a single assigned value as it is, without expanding it into fields as `t.*` in
-            // a list would be. A single subquery may supply several columns.
+            // Handle a single assigned value here, so that it is not expanded into fields as `t.*`
+            // in a list would be. A single subquery may supply several columns.
             [value @ ast::Expr::Subquery(_)] => {
                 built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
             }

@@ -27,12 +27,12 @@ pub struct Notes {
     items: HashMap<u32, ItemNote>,
     stars: HashMap<u32, Vec<ColumnNote>>,
     constraints: Vec<Oid>,
-    /// The origins of the columns in scope. A subquery passes its input's columns on unchanged, so
-    /// one column can have several entries. The last entry is the valid one.
+    /// For each column in scope, where it comes from. A subquery passes its input's columns on
+    /// unchanged, so one column can have several entries; the last one applies.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
-    /// The name in scope and the node number of each row that the current data-modifying statement
-    /// writes, such as the row of its target table.
+    /// The rows that the current INSERT, UPDATE or DELETE writes, such as the row of its target
+    /// table. Each has the name by which it is in scope, and the number of its syntax node.
     targets: Vec<(String, u32)>,
 }
 
@@ -42,9 +42,9 @@ type Identity = (String, Option<ColumnId>);
 #[derive(Clone)]
 pub(super) struct Note {
     pub ty: SqlType,
-    /// The fields of a composite value.
+    /// If the syntax node is a composite value, the names and types of its fields.
     pub fields: Vec<(String, SqlType)>,
-    /// For a column reference: what it refers to.
+    /// If the syntax node is a column reference, the column or row that it resolved to.
     pub origin: Option<Origin>,
 }
 
@@ -61,8 +61,8 @@ pub(super) struct ColumnNote {
     pub origin: Origin,
 }
 
-/// Where a column comes from: a FROM item, identified by its node number, or a row of the table
-/// that the definition belongs to.
+/// Where a column in a stored definition comes from: a FROM item, identified by the number of its
+/// syntax node, or a row of the table that the definition belongs to.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Provider {
     Item(u32),
@@ -106,7 +106,7 @@ impl Notes {
         self.items.get(&numbering::item_number(item))
     }
 
-    /// The columns that the star with this node number expanded to.
+    /// The columns to which a `*` expanded. `number` identifies its syntax node.
     pub(super) fn star(&self, number: u32) -> Option<&[ColumnNote]> {
         self.stars.get(&number).map(Vec::as_slice)
     }
@@ -198,8 +198,9 @@ pub(in crate::bind) fn note_item(binder: &mut Binder<'_>, item: &ast::FromItem, 
     let number = numbering::item_number(item);
     let Some(notes) = binder.notes.as_mut().filter(|_| number >= FIRST) else { return };
     let provider = Provider::Item(number);
-    // A join without an alias is recorded as the origin only of the columns that it computes
-    // itself. Its other columns keep the origin that they have in its inputs.
+    // Record where each column comes from. A join without an alias counts as the source only of the
+    // columns that it computes itself. Its other columns keep the source that they have in the
+    // join's inputs.
     let is_transparent = matches!(item, ast::FromItem::Join(join) if join.alias.is_none());
     let mut columns = notes.columns(&source.columns);
     for (position, (column, note)) in source.columns.iter().zip(&mut columns).enumerate() {
@@ -225,8 +226,9 @@ pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement
     });
 }
 
-/// Records the target table of a data-modifying statement as the origin of its columns in scope.
-/// The target is not a FROM item, and is added to the scope again for each clause.
+/// Records that the columns in scope of the target table of an INSERT, UPDATE or DELETE come from
+/// that table. The target needs this separate step because it is not a FROM item, and is added to
+/// the scope again for each clause.
 fn note_targets(binder: &mut Binder<'_>) {
     let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
         return;
@@ -245,7 +247,8 @@ pub(super) fn note_own_row(binder: &mut Binder<'_>, item: &Item, row: OwnRow) {
     notes.provide_row(Provider::Own(row), item);
 }
 
-/// Records the dependency on the primary key that allows an ungrouped column.
+/// Records that the definition being stored depends on a table's primary key. The query uses
+/// `column` without grouping by it, which is valid only because it groups by that key.
 pub(in crate::bind) fn note_functional_dependency(binder: &mut Binder<'_>, column: ColumnId) {
     let (Some(notes), Some(level)) = (&mut binder.notes, binder.scopes.levels().last()) else {
         return;
@@ -259,7 +262,8 @@ pub(in crate::bind) fn note_functional_dependency(binder: &mut Binder<'_>, colum
     }
 }
 
-/// Finds the entry of the current scope that a successfully bound reference came from.
+/// Determines what a column reference resolved to, such as a column of a FROM item or a parameter.
+/// `bound` is the result of binding the reference.
 fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> Option<Origin> {
     let notes = binder.notes.as_ref()?;
     if let Expr::Parameter { number, .. } = bound {
@@ -292,8 +296,9 @@ fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> O
     if reference.star {
         return whole_row();
     } else if !qualifier.is_empty() {
-        // In a data-modifying statement, accept only items with a recorded origin. The OLD and NEW
-        // rows of RETURNING have none, but may share their plan columns with the target table.
+        // In INSERT, UPDATE and DELETE, accept only a relation whose source has been recorded. This
+        // excludes the OLD and NEW rows of RETURNING, which may have the same column ids as the
+        // target table.
         let is_known = |item: &&Item| notes.targets.is_empty() || notes.provider(item).is_some();
         return item(qualifier)
             .filter(is_known)

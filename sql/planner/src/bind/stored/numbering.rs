@@ -27,8 +27,8 @@ pub(super) fn statements(statements: &[ast::Statement]) -> Vec<ast::Statement> {
             ast::Statement::Delete(delete) => &mut delete.location,
             _ => continue,
         };
-        // Reserve one node number for the statement's target table, and one for the EXCLUDED row of
-        // ON CONFLICT.
+        // Reserve two of the numbers that identify syntax nodes: one for the statement's target
+        // table, and one for the EXCLUDED row of ON CONFLICT.
         *target = last + 1;
         last += 2;
     }
@@ -72,8 +72,8 @@ macro_rules! own_location {
     };
 }
 
-/// Identifies an expression in the binder's notes: the node number of its base expression, and how
-/// many field selections and subscripts are applied to that base.
+/// The key under which the binder records how it resolved an expression: the number of the base
+/// expression's syntax node, and how many field selections and subscripts are applied to that base.
 pub(super) type Key = (u32, usize);
 
 pub(super) fn key(mut expr: &Expr) -> Option<Key> {

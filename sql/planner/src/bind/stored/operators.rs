@@ -16,8 +16,8 @@ use super::{Builder, Typed, unstorable};
 use crate::bind::operators::lookup_operator;
 use crate::bind::qualified_name::QualifiedName;
 
-/// PostgreSQL prints the comparisons of an IN list as nested pairs. Lists longer than this stay
-/// flat.
+/// The longest IN list whose comparisons are stored as nested pairs, `((a OR b) OR c)`, which is
+/// how PostgreSQL prints them. A longer list is stored flat.
 const NESTED_TERMS: usize = 32;
 
 /// The qualifiers and the name of an operator.

@@ -29,7 +29,7 @@ pub(super) fn build_query(
     Ok((query, outputs))
 }
 
-/// Gives the untyped literals in one output column their type.
+/// Converts the untyped literals in the query's output column at `position` to the type `to`.
 pub(super) fn type_literals(
     builder: &mut Builder<'_>,
     query: &mut Query,
@@ -152,8 +152,8 @@ fn build_set_operation(
     let mut whole = Query::new(Body::SetOperation { first: Box::new(first), rest: Vec::new() });
     let is_append = |step: &ast::SetOperation| step.all && step.operator == ast::SetOperator::Union;
     while let Some(operation) = chain.pop() {
-        // The binder resolves one type for all operands of a UNION ALL chain, so literals may stay
-        // untyped until the last operation of the chain.
+        // Literals may stay untyped until the last operation of a UNION ALL chain, because the
+        // binder resolves one type for all operands of the chain.
         let may_stay_untyped = is_append(operation) && chain.last().copied().is_some_and(is_append);
         let keyword = match operation.operator {
             ast::SetOperator::Union => "UNION",
@@ -248,15 +248,15 @@ fn build_select(builder: &mut Builder<'_>, select: &ast::Select) -> SqlResult<(Q
             Ok((window.name.clone(), build_window(builder, &window.definition)?))
         })?,
     };
-    // Each SELECT overwrites this property. The outermost one finishes last, so its value is the
-    // one that remains.
+    // Every SELECT in the definition overwrites `selects_across_rows`. The outermost SELECT
+    // finishes last, so its value is the one that remains.
     builder.properties.selects_across_rows =
         builder.called.drain(outer_calls..).any(|kind| kind != functions::FunctionKind::Scalar);
     Ok((Query::new(Body::Select(Box::new(select))), outputs))
 }
 
-/// Builds the stored form of an ORDER BY or GROUP BY key. If the binder did not bind the key as an
-/// expression, it is the name or position of an output column.
+/// Builds the stored form of an ORDER BY or GROUP BY key. A key is either an expression that the
+/// binder has bound, or the name or position of an output column.
 fn build_key(builder: &mut Builder<'_>, key: &ast::Expr, outputs: &Outputs) -> SqlResult<Node> {
     let position = match key {
         ast::Expr::Literal(ast::Literal { value: ast::LiteralValue::Integer(number), .. }) => {
