@@ -1,9 +1,9 @@
 //! The state machine for one transaction's commit, from the first request to the outcome.
 
-use protocol::ShardId;
 use protocol::adjudication::{ShardMessage, ShardStatus, StatusQuery};
 use protocol::key::ShardMap;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
+use protocol::{ShardId, Timestamp};
 
 use crate::route::Route;
 
@@ -25,6 +25,10 @@ pub enum Event {
     Reply(Outcome),
     /// The deciding shard's answer to a status query.
     Status(ShardStatus),
+    /// The deciding shard's journal has delivered the transaction on the coordinator's node, whose
+    /// clock now has the lower bound `earliest`. The coordinator ignores the event unless the
+    /// commit wait is over.
+    Delivered { tau_commit: Timestamp, earliest: Timestamp },
     /// The time from the last [`Action::Wait`] has passed.
     Timeout,
 }
@@ -101,6 +105,11 @@ impl Coordinator {
     pub fn step(&mut self, event: Event, actions: &mut Vec<Action>) {
         match (self.state, event) {
             (State::Done, _) => {}
+            (_, Event::Delivered { tau_commit, earliest }) => {
+                if earliest > tau_commit {
+                    self.finish(Outcome::Committed { tau_commit }, actions);
+                }
+            }
             (State::Sent(attempts), Event::Reply(outcome)) => {
                 self.on_reply(attempts, outcome, actions)
             }
@@ -190,8 +199,8 @@ impl Coordinator {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use protocol::TransactionId;
     use protocol::transaction::{ConflictClass, Write};
-    use protocol::{Timestamp, TransactionId};
 
     fn started() -> (Coordinator, Vec<Action>) {
         let request = CommitRequest {
@@ -286,6 +295,22 @@ mod tests {
         let committed = ShardStatus::Committed { tau_commit: Timestamp(7) };
         let done = step(&mut found, Event::Status(committed));
         assert_eq!(done, [Action::Done(Outcome::Committed { tau_commit: Timestamp(7) })]);
+    }
+
+    /// Checks: L1
+    #[test]
+    fn delivery_ends_a_commit_only_after_the_commit_wait() {
+        let tau_commit = Timestamp(9);
+        let delivered = |earliest| Event::Delivered { tau_commit, earliest: Timestamp(earliest) };
+        let (sent, _) = started();
+        let mut querying = sent.clone();
+        step(&mut querying, Event::Reply(unknown()));
+        for mut coordinator in [sent, querying] {
+            assert_eq!(step(&mut coordinator, delivered(9)), []);
+            let done = step(&mut coordinator, delivered(10));
+            assert_eq!(done, [Action::Done(Outcome::Committed { tau_commit })]);
+            assert_eq!(step(&mut coordinator, Event::Reply(unknown())), []);
+        }
     }
 
     #[test]

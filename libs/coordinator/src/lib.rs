@@ -19,6 +19,9 @@
 //! that it has never received, and refuse it from then on. If no query gets a definite answer, the
 //! outcome is *unknown*.
 //!
+//! The coordinator's node may deliver the transaction's journal entry before the reply arrives.
+//! That also ends the commit, but only once the node's clock has certainly passed `tau_commit`.
+//!
 //! # A crash, step by step
 //!
 //! The deciding shard's leader commits T and crashes before it replies. The coordinator times out
@@ -26,7 +29,7 @@
 //! Reporting that as an abort would be wrong, so the coordinator asks for the status. The successor
 //! does not know T, and the outcome is *unknown*. The caller then resolves it from storage.
 //!
-//! Upholds: A1, D2
+//! Upholds: A1, D2, L1
 
 mod coordinator;
 mod route;

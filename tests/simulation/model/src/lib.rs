@@ -13,6 +13,8 @@
 //!   old one keeps running as a *stale leader*, which still answers messages and closes timestamps.
 //! - Time passes, a clock steps, a timestamp is closed, the crossbar reports a delivery, or a
 //!   coordinator times out.
+//! - A coordinator's node delivers the transaction's durable entry, which acknowledges the commit
+//!   if its commit wait is over.
 //!
 //! The [`properties`] are checked after every step. The search is breadth-first over state
 //! fingerprints, so the first counterexample is a shortest one. It is printed as a list of steps. A

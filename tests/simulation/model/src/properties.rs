@@ -26,6 +26,9 @@ pub enum Property {
     F2,
     /// A refused transaction has not committed.
     A1,
+    /// A snapshot that is taken after an acknowledgement includes the commit. The model checks this
+    /// for acknowledgements from a delivery.
+    L1,
 }
 
 /// A property that does not hold.
@@ -41,10 +44,11 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Checks: I1, I2, D1, D2, F1, F2, A1
+/// Checks: I1, I2, D1, D2, F1, F2, A1, L1
 pub fn check(world: &World) -> Result<(), Violation> {
     check_journals(world)?;
     check_outcomes(world)?;
+    check_commit_waits(world)?;
     check_conflicts(world)
 }
 
@@ -137,6 +141,22 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
                 }
                 _ => {}
             }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no delivery acknowledged a commit whose timestamp was in the future. A transaction
+/// that began at that moment could have taken the true time as its snapshot, and missed the commit.
+fn check_commit_waits(world: &World) -> Result<(), Violation> {
+    for one in &world.transactions {
+        if let (Some(now), Some(Outcome::Committed { tau_commit })) =
+            (one.acknowledged_at, &one.reported)
+            && now < *tau_commit
+        {
+            let id = one.request.id;
+            let what = format!("{id} committed at {tau_commit:?} and was acknowledged at {now:?}");
+            return violation(Property::L1, what);
         }
     }
     Ok(())

@@ -78,6 +78,7 @@ const NO_FAULTS: Budget = Budget {
     deliveries: 0,
     pushes: 0,
     transfers: 0,
+    acknowledgements: 0,
 };
 
 /// Two conflicting two-shard transactions, and a later single-shard one.
@@ -211,6 +212,25 @@ pub fn transfers() -> Vec<Scenario> {
     ]
 }
 
+/// Scenarios in which a delivery on the coordinator's node races with the leader's reply.
+pub fn acknowledgements() -> Vec<Scenario> {
+    let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
+    let both = Budget { acknowledgements: 2, time: 1, ..NO_FAULTS };
+    let lone = || vec![writes(1, 0, &[1], EXCLUSIVE)];
+    let rivals = || vec![writes(1, -1, &[1], EXCLUSIVE), writes(2, 0, &[1], EXCLUSIVE)];
+    let vote = || vec![writes(1, -1, &[0, 1], EXCLUSIVE), writes(2, 0, &[1], EXCLUSIVE)];
+    let next = vec![writes(1, -1, &[0, 1], EXCLUSIVE), writes(2, 3, &[1], EXCLUSIVE)];
+    vec![
+        scenario("lone", lone(), both),
+        scenario("lone, transfer", lone(), Budget { transfers: 1, ..both }),
+        scenario("next transaction", next, Budget { time: 2, ..both }),
+        scenario("rivals, retry", rivals(), Budget { timeouts: 1, crashes: 1, ..both }),
+        scenario("rivals, stale leader", rivals(), Budget { stale_leaders: 1, ..both }),
+        scenario("vote, crash", vote(), Budget { crashes: 1, ..both }),
+        scenario("vote, unknown append", vote(), Budget { unknown_results: 1, ..both }),
+    ]
+}
+
 /// The scenarios that allow all faults at once. They have too many states to explore completely, so
 /// they are used for random walks and long searches.
 pub fn large() -> Vec<Scenario> {
@@ -226,6 +246,7 @@ pub fn large() -> Vec<Scenario> {
         deliveries: 3,
         pushes: 3,
         transfers: 3,
+        acknowledgements: 3,
     };
     let all = [("ring", ring()), ("pair", pair()), ("shares", shares()), ("skew", skew())];
     let scenario = |(name, requests)| Scenario { name, requests, budget, clock_error: 1 };

@@ -35,6 +35,8 @@ pub struct Budget {
     pub pushes: u8,
     /// How many more planned leader transfers may begin.
     pub transfers: u8,
+    /// How many more commits may be acknowledged from a delivery on their coordinator's node.
+    pub acknowledgements: u8,
 }
 
 /// Selects one of a shard's adjudicators.
@@ -117,6 +119,11 @@ pub enum Action {
         lead: u64,
     },
     ReportDelivery,
+    /// The coordinator's node delivers the transaction's durable entry, whether or not the leader
+    /// knows that the entry is durable.
+    AcknowledgeDelivery {
+        transaction: usize,
+    },
     Timeout {
         transaction: usize,
     },
@@ -180,6 +187,8 @@ pub struct Transaction {
     coordinator: Coordinator,
     started: bool,
     pub reported: Option<Outcome>,
+    /// The true time at which a delivery acknowledged the commit, if one did.
+    pub acknowledged_at: Option<Timestamp>,
     /// Every outcome that any adjudicator has sent for this transaction, whether or not the client
     /// received it.
     pub replied: Vec<Outcome>,
@@ -205,6 +214,7 @@ pub struct World {
     pub has_duplicate: bool,
     budget: Budget,
     clock_error: u64,
+    skips_commit_wait: bool,
     config: Arc<Config>,
     outputs: Vec<Output>,
 }
@@ -255,6 +265,7 @@ impl World {
             coordinator: Coordinator::new(request.clone(), map, None),
             started: false,
             reported: None,
+            acknowledged_at: None,
             replied: Vec::new(),
         });
         let mut world = World {
@@ -267,6 +278,7 @@ impl World {
             has_duplicate: false,
             budget,
             clock_error,
+            skips_commit_wait: false,
             config,
             outputs: Vec::new(),
         };
@@ -277,6 +289,12 @@ impl World {
         }
         world.start_due();
         world
+    }
+
+    /// Injects a deliberate bug: a delivery acknowledges a commit without the commit wait.
+    #[must_use]
+    pub fn without_commit_wait(self) -> World {
+        World { skips_commit_wait: true, ..self }
     }
 
     /// Lists the actions that are enabled in this state.
@@ -297,6 +315,13 @@ impl World {
         }
         if self.budget.deliveries > 0 && self.watermark() > self.delivered {
             actions.push(Action::ReportDelivery);
+        }
+        if self.budget.acknowledgements > 0 {
+            for (transaction, one) in self.transactions.iter().enumerate() {
+                if one.reported.is_none() && self.durable_at(transaction).is_some() {
+                    actions.push(Action::AcknowledgeDelivery { transaction });
+                }
+            }
         }
         if self.budget.timeouts > 0 {
             for (transaction, one) in self.transactions.iter().enumerate() {
@@ -362,7 +387,7 @@ impl World {
         }
     }
 
-    /// Performs the action. Returns `false` if its only effect was to consume a message.
+    /// Performs the action. Returns `false` if it had no effect other than to consume a message.
     pub fn perform(&mut self, action: &Action) -> bool {
         match *action {
             Action::Deliver { message, which, is_duplicated } => {
@@ -422,6 +447,9 @@ impl World {
             Action::ReportDelivery => {
                 self.budget.deliveries -= 1;
                 self.report_delivery();
+            }
+            Action::AcknowledgeDelivery { transaction } => {
+                return self.acknowledge_delivery(transaction);
             }
             Action::Timeout { transaction } => {
                 self.budget.timeouts -= 1;
@@ -708,6 +736,29 @@ impl World {
         }
     }
 
+    /// The commit timestamp with which the transaction is in a journal.
+    fn durable_at(&self, transaction: usize) -> Option<Timestamp> {
+        let id = self.transactions[transaction].request.id;
+        self.committed().find(|(_, one)| one.id == id).map(|(_, one)| one.tau_commit)
+    }
+
+    /// Reports a delivery to the transaction's coordinator. Returns whether that ended the commit.
+    fn acknowledge_delivery(&mut self, transaction: usize) -> bool {
+        let Some(tau_commit) = self.durable_at(transaction) else { return false };
+        // The lower bound of a correct clock is at most the true time, so no correct clock ends the
+        // commit wait sooner than this one.
+        let now = Timestamp(self.time);
+        let earliest = if self.skips_commit_wait { Timestamp::MAX } else { now };
+        self.coordinate(transaction, Event::Delivered { tau_commit, earliest });
+        let one = &mut self.transactions[transaction];
+        if one.reported.is_none() {
+            return false;
+        }
+        one.acknowledged_at = Some(now);
+        self.budget.acknowledgements -= 1;
+        true
+    }
+
     /// All transactions in all journals.
     pub fn committed(
         &self,
@@ -741,7 +792,7 @@ impl World {
         }
         for one in &self.transactions {
             one.coordinator.fingerprint(&mut hasher);
-            (one.started, &one.reported).hash(&mut hasher);
+            (one.started, &one.reported, one.acknowledged_at).hash(&mut hasher);
         }
         self.closed_timestamps.hash(&mut hasher);
         let network =

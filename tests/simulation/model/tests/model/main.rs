@@ -1,5 +1,6 @@
 //! Model checks of the commit protocol.
 
+mod acknowledgements;
 mod ahead;
 mod exhaustive;
 mod locks;
