@@ -13,6 +13,7 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
 use tokio::sync::oneshot;
 
+use crate::remote::ShardLeader;
 use crate::routing::Router;
 use crate::task::{Request, sleep_until_past};
 
@@ -54,6 +55,36 @@ impl RoutedCommit {
     pub fn in_doubt(&self) -> Option<InDoubtCommit> {
         let deciding_shard = self.coordinator.deciding_shard()?;
         Some(InDoubtCommit { id: self.id, tau_start: self.tau_start, deciding_shard })
+    }
+
+    /// Whether this node leads the deciding shard.
+    pub fn is_decided_locally(&self) -> bool {
+        let deciding_shard = self.coordinator.deciding_shard();
+        deciding_shard.is_none_or(|shard| self.router.leader(shard) == ShardLeader::Local)
+    }
+
+    /// Lets the commit end without the deciding shard's reply. `delivered` yields `tau_commit` when
+    /// this node has delivered the transaction's entry. The commit wait follows on this node's
+    /// clock, and then `on_acknowledged` is called. A reply that arrives sooner still ends the
+    /// commit.
+    pub fn acknowledge_from(
+        &mut self,
+        delivered: impl Future<Output = Option<Timestamp>> + Send + 'static,
+        on_acknowledged: impl FnOnce() + Send + 'static,
+    ) {
+        let clock = self.router.clock.clone();
+        self.answers.push(Box::pin(async move {
+            if let Some(tau_commit) = delivered.await {
+                sleep_until_past(clock.as_ref(), tau_commit).await;
+                // The bounds of a clock that is not synchronized prove nothing, so the commit then
+                // relies on the leader's commit wait.
+                if clock.is_synchronized() {
+                    on_acknowledged();
+                    return Event::Delivered { tau_commit, earliest: clock.now().earliest };
+                }
+            }
+            std::future::pending().await
+        }));
     }
 
     /// Runs the coordinator in the caller's task. If the future is dropped, the shards still decide

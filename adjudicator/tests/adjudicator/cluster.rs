@@ -185,6 +185,34 @@ async fn repeated_request_commits_once_with_the_same_outcome() {
     assert_eq!(status, TransactionStatus::Committed { tau_commit: committed(&first) });
 }
 
+/// Checks: L1
+#[tokio::test]
+async fn delivery_acknowledges_a_commit_after_the_commit_wait_without_a_reply() {
+    let fixture = fixture(1);
+    fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
+    let mut routed = fixture.cluster.route(fixture.request(&[fixture.key(0, 0)]));
+    assert!(routed.is_decided_locally());
+    let tau_commit = fixture.clock.now().latest.plus_nanos(20_000_000);
+    let (acknowledged, was_acknowledged) = tokio::sync::oneshot::channel();
+    routed.acknowledge_from(std::future::ready(Some(tau_commit)), move || {
+        acknowledged.send(()).expect("the receiver is alive");
+    });
+    assert_eq!(routed.run().await, Outcome::Committed { tau_commit });
+    assert!(fixture.clock.now().earliest > tau_commit);
+    assert!(was_acknowledged.await.is_ok());
+}
+
+#[tokio::test]
+async fn reply_ends_a_commit_whose_delivery_is_missing_or_still_in_its_commit_wait() {
+    let fixture = fixture(1);
+    let distant = fixture.clock.now().latest.plus_nanos(3_600_000_000_000);
+    for (number, delivered) in [(0, None), (1, Some(distant))] {
+        let mut routed = fixture.cluster.route(fixture.request(&[fixture.key(0, number)]));
+        routed.acknowledge_from(std::future::ready(delivered), || panic!("acknowledged early"));
+        assert!(committed(&routed.run().await) < distant);
+    }
+}
+
 #[tokio::test]
 async fn write_conflict_refuses_the_second_writer_and_names_the_first() {
     let fixture = fixture(4);

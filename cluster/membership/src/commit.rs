@@ -1,11 +1,15 @@
 //! The node's commit path: admission checks, batching, submission to the adjudicators, and the
 //! resolution of unknown outcomes.
 //!
+//! A commit that another node decides ends with that node's reply or with the delivery of its entry
+//! on this node, whichever completes the commit wait first.
+//!
 //! If an adjudicator fails before it answers, the outcome is recovered from its successor and from
 //! what storage has applied. A client is told "unknown" only when that times out or the node has
 //! lost its quorum.
 
 mod batching;
+pub(crate) mod deliveries;
 mod key_guard;
 mod status;
 
@@ -24,6 +28,7 @@ use protocol::{Timestamp, TransactionId};
 use storage::Storage;
 
 use self::batching::CommitBatcher;
+use self::deliveries::AwaitedCommits;
 use crate::hooks::Event;
 use crate::member::Context;
 
@@ -48,6 +53,7 @@ pub(crate) struct CommitService {
     context: Arc<Context>,
     adjudicators: Cluster,
     batcher: Arc<CommitBatcher>,
+    awaited: Arc<AwaitedCommits>,
     attempt_ids: AttemptIds,
 }
 
@@ -55,16 +61,20 @@ impl CommitService {
     pub fn new(
         context: Arc<Context>,
         adjudicators: Cluster,
+        awaited: Arc<AwaitedCommits>,
         attempt_ids: AttemptIds,
     ) -> CommitService {
-        CommitService { context, adjudicators, batcher: Arc::default(), attempt_ids }
+        CommitService { context, adjudicators, batcher: Arc::default(), awaited, attempt_ids }
     }
 
     /// Runs one commit on a node that has peers: batches it, submits it, and tries to resolve an
     /// unknown outcome.
-    async fn decide(self, routed: RoutedCommit, in_doubt: Option<InDoubtCommit>) -> Outcome {
+    async fn decide(self, mut routed: RoutedCommit, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let deciding = async {
             let in_flight = self.batcher.clone().join().await;
+            if let Some(commit) = in_doubt.filter(|_| !routed.is_decided_locally()) {
+                self.watch_deliveries(&mut routed, commit);
+            }
             let outcome = routed.run().await;
             drop(in_flight);
             match outcome {
@@ -83,6 +93,16 @@ impl CommitService {
             self.adjudicators.wait_until_past(in_doubt.tau_start).await;
         }
         outcome
+    }
+
+    /// Lets the delivery of the commit's entry on this node acknowledge it.
+    fn watch_deliveries(&self, routed: &mut RoutedCommit, commit: InDoubtCommit) {
+        let watch = self.awaited.watch(commit.id, commit.tau_start);
+        let hooks = self.context.hooks.clone();
+        routed.acknowledge_from(watch.delivered(), move || {
+            metrics::counter!("quorate_commits_acknowledged_early_total").increment(1);
+            hooks.observe(Event::AcknowledgedFromDelivery);
+        });
     }
 
     /// Handles a commit that did not succeed. If its outcome is unknown, tries to find it out. If

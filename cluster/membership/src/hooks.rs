@@ -11,6 +11,7 @@ use protocol::journal::{JournalSink, Position};
 /// An internal event that is reported to the simulator's checkers.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
+    AcknowledgedFromDelivery,
     CommitInDoubt,
     DoubtResolved,
     Trimmed { journal: JournalId, position: Position },

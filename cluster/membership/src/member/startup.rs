@@ -31,6 +31,7 @@ use crate::changes::MembershipChanges;
 use crate::clocks::ClockSync;
 use crate::cluster_version::{VersionService, Versions};
 use crate::commit::CommitService;
+use crate::commit::deliveries::{AwaitedCommits, NotifyingSink};
 use crate::disk::forwarding::DrainService;
 use crate::disk::monitor::DiskMonitor;
 use crate::handover::HandoverService;
@@ -64,6 +65,7 @@ pub(super) struct Startup {
     clock_sync: Option<Arc<ClockSync>>,
     heartbeats: Arc<Heartbeats>,
     adjudicators: Arc<DeferredAdjudicators>,
+    awaited_commits: Arc<AwaitedCommits>,
     has_remote_readers: watch::Sender<bool>,
     reading_nodes: watch::Sender<BTreeSet<u64>>,
     failure: FailureSignal,
@@ -125,6 +127,7 @@ impl Startup {
             clock_sync,
             heartbeats,
             adjudicators: Arc::default(),
+            awaited_commits: Arc::default(),
             has_remote_readers: watch::Sender::new(false),
             reading_nodes: watch::Sender::default(),
             failure: FailureSignal::default(),
@@ -200,7 +203,9 @@ impl Startup {
             reading_nodes: Some(self.reading_nodes.subscribe()),
             ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
         });
-        let sink = GapGuard::new(hooks.journal_sink(crossbar.clone()), self.failure.clone());
+        let awaited = self.awaited_commits.clone();
+        let sink = NotifyingSink { awaited, sink: hooks.journal_sink(crossbar.clone()) };
+        let sink = GapGuard::new(Arc::new(sink), self.failure.clone());
         let transport = Arc::new(WireTransport::new(Arc::new(network.clone())));
         let positions = self.positions.clone().into_iter().collect();
         Journals::open(config, files, positions, Arc::new(sink), Some(transport)).await
@@ -246,8 +251,12 @@ impl Startup {
             self.reading_nodes.clone(),
         );
         self.adjudicators.0.get_or_init(|| adjudicators.clone());
-        let commits =
-            Arc::new(CommitService::new(context.clone(), adjudicators.clone(), config.attempt_ids));
+        let commits = Arc::new(CommitService::new(
+            context.clone(),
+            adjudicators.clone(),
+            self.awaited_commits.clone(),
+            config.attempt_ids,
+        ));
         let changes = Arc::new(MembershipChanges::new(context.clone(), commits.clone()));
         let identity = config.identity.clone();
         Member {

@@ -58,6 +58,7 @@ impl Hooks for Setup {
 
     fn observe(&self, event: Event) {
         match event {
+            Event::AcknowledgedFromDelivery => self.trace.mark("acknowledged from a delivery"),
             Event::CommitInDoubt => self.trace.mark("commit in doubt"),
             Event::DoubtResolved => self.trace.mark("doubt settled"),
             Event::Trimmed { journal, position } => {

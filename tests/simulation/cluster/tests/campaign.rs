@@ -48,7 +48,9 @@ fn cluster_upholds_properties_under_every_fault_mix() {
         }
     }
     for mark in
-        ["leader changed", "power lost", "refused: conflict"].into_iter().chain(MEMBERSHIP_MARKS)
+        ["acknowledged from a delivery", "leader changed", "power lost", "refused: conflict"]
+            .into_iter()
+            .chain(MEMBERSHIP_MARKS)
     {
         assert!(done.marks.contains_key(mark), "never: {mark}");
     }

@@ -1,0 +1,150 @@
+//! Tells a commit in progress that its journal entry has been delivered on this node.
+//!
+//! A journal delivers only committed entries, so a delivery proves the commit as well as the
+//! leader's reply does. A voter can deliver an entry a round trip before that reply arrives:
+//!
+//! ```text
+//!  round trips   0            0.5              1                1.5                2
+//!  this node     sends        ·                delivers         commit wait ends   gets the reply
+//!  leader        ·            appends          ·                replies
+//! ```
+//!
+//! The entries are inspected before the crossbar merges them and before storage filters their rows,
+//! so a node finds its commits whichever rows it stores.
+//!
+//! Upholds: D1
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
+use protocol::{JournalId, Timestamp, TransactionId};
+use tokio::sync::oneshot;
+
+/// A commit request's transaction id and snapshot.
+type RequestKey = (TransactionId, Timestamp);
+
+/// The commits of this node that wait for the delivery of their entry.
+#[derive(Default)]
+pub(crate) struct AwaitedCommits {
+    senders: Mutex<BTreeMap<RequestKey, oneshot::Sender<Timestamp>>>,
+}
+
+impl AwaitedCommits {
+    /// Starts to look for a request in the deliveries. The caller must not have sent it yet.
+    pub fn watch(self: &Arc<Self>, id: TransactionId, tau_start: Timestamp) -> DeliveryWatch {
+        let (sender, receiver) = oneshot::channel();
+        let key = (id, tau_start);
+        self.senders.lock().insert(key, sender);
+        DeliveryWatch { awaited: self.clone(), key, receiver }
+    }
+
+    fn notify(&self, entries: &[(Position, Arc<JournalEntry>)]) {
+        let mut senders = self.senders.lock();
+        if senders.is_empty() {
+            return;
+        }
+        let transactions = entries.iter().flat_map(|(_, entry)| match entry.as_ref() {
+            JournalEntry::Transactions(all) => all.as_slice(),
+            JournalEntry::Ceiling(_) => &[],
+        });
+        for one in transactions {
+            if let Some(sender) = senders.remove(&(one.id, one.tau_start)) {
+                // The send fails only if the commit has just ended.
+                let _ = sender.send(one.tau_commit);
+            }
+        }
+    }
+}
+
+/// One commit's registration in [`AwaitedCommits`]. Dropping it ends the registration.
+pub(crate) struct DeliveryWatch {
+    awaited: Arc<AwaitedCommits>,
+    key: RequestKey,
+    receiver: oneshot::Receiver<Timestamp>,
+}
+
+impl DeliveryWatch {
+    /// Waits for the delivery and returns the commit timestamp. Returns `None` if a concurrent copy
+    /// of the same request has displaced this registration.
+    pub async fn delivered(mut self) -> Option<Timestamp> {
+        (&mut self.receiver).await.ok()
+    }
+}
+
+impl Drop for DeliveryWatch {
+    fn drop(&mut self) {
+        self.awaited.senders.lock().remove(&self.key);
+    }
+}
+
+/// Shows each delivery to the awaited commits, and passes it on to `sink`.
+pub(crate) struct NotifyingSink {
+    pub awaited: Arc<AwaitedCommits>,
+    pub sink: Arc<dyn JournalSink>,
+}
+
+impl JournalSink for NotifyingSink {
+    fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>) {
+        self.awaited.notify(&entries);
+        self.sink.deliver(journal, entries);
+    }
+
+    fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
+        self.sink.back_pressure(journal)
+    }
+
+    fn skipped(&self, journal: JournalId, from: Position, to: Position) {
+        self.sink.skipped(journal, from, to);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use protocol::transaction::DecidedTransaction;
+
+    use super::*;
+
+    const SNAPSHOT: Timestamp = Timestamp(5);
+
+    fn id(number: u64) -> TransactionId {
+        TransactionId(uuid::Uuid::from_u128(number.into()))
+    }
+
+    /// An entry in which each transaction `number` commits at `10 + number`.
+    fn entry(numbers: &[u64]) -> (Position, Arc<JournalEntry>) {
+        let decided = |number: &u64| DecidedTransaction {
+            id: id(*number),
+            tau_start: SNAPSHOT,
+            tau_commit: Timestamp(10 + number),
+            writes: Vec::new(),
+            row_deltas: Vec::new(),
+        };
+        (Position(1), Arc::new(JournalEntry::Transactions(numbers.iter().map(decided).collect())))
+    }
+
+    #[test]
+    fn delivered_batch_gives_each_awaited_commit_its_own_timestamp() {
+        let awaited = Arc::new(AwaitedCommits::default());
+        let [first, second, absent] = [1, 3, 4].map(|number| awaited.watch(id(number), SNAPSHOT));
+        let other_snapshot = awaited.watch(id(2), Timestamp(6));
+        let ceiling = (Position(0), Arc::new(JournalEntry::Ceiling(Timestamp(99))));
+        awaited.notify(&[ceiling, entry(&[1, 2, 3])]);
+        assert_eq!(first.delivered().now_or_never(), Some(Some(Timestamp(11))));
+        assert_eq!(second.delivered().now_or_never(), Some(Some(Timestamp(13))));
+        assert_eq!(absent.delivered().now_or_never(), None);
+        assert_eq!(other_snapshot.delivered().now_or_never(), None);
+        assert!(awaited.senders.lock().is_empty(), "a dropped watch leaves nothing behind");
+    }
+
+    #[test]
+    fn displaced_delivery_watch_reports_no_commit() {
+        let awaited = Arc::new(AwaitedCommits::default());
+        let [first, second] = [1, 1].map(|number| awaited.watch(id(number), SNAPSHOT));
+        awaited.notify(&[entry(&[1])]);
+        assert_eq!(first.delivered().now_or_never(), Some(None));
+        assert_eq!(second.delivered().now_or_never(), Some(Some(Timestamp(11))));
+    }
+}
