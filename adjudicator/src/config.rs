@@ -22,9 +22,9 @@ pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
 /// keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
 /// Scales the limit on concurrent journal appends: the limit is the measured append latency divided
-/// by this duration. With a distant quorum, a commit therefore waits at most this long for its
-/// journal entry to be sent. With a nearby quorum the limit stays low, so entries are few and
-/// large.
+/// by this duration, but at least `Config::max_in_flight` and at most `IN_FLIGHT_MAX`. With a
+/// distant quorum, a commit therefore waits at most this long for its journal entry to be sent.
+/// With a nearby quorum the limit stays low, so entries are few and large.
 pub const ENTRY_NANOS: u64 = 1_000_000;
 /// The upper limit on appends in flight, at any latency.
 pub const IN_FLIGHT_MAX: usize = 64;

@@ -61,8 +61,9 @@ pub struct JournalConfig {
     /// When the leader's process exits, the voters campaign one after another. This decides whether
     /// this node campaigns in the order of node ids or last.
     pub candidacy: Candidacy,
-    /// The number of journal entries between two consecutive points at which the log can be
-    /// trimmed.
+    /// The initial number of journal entries between two consecutive points at which the log can be
+    /// trimmed. Each new WAL segment adds such a point too, and the number doubles when there are
+    /// too many points.
     pub trim_stride: u64,
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].

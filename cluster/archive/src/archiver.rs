@@ -116,9 +116,9 @@ impl Archiver {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// The epoch under which this archiver writes to the archive; the epoch rises whenever a node
-    /// takes over archiving. Fails if this archiver was stopped, or knows that another has replaced
-    /// it.
+    /// The epoch under which this archiver writes to the archive. The epoch rises whenever a node
+    /// takes over archiving, and before each sweep for orphaned files. Fails if this archiver was
+    /// stopped, or knows that another has replaced it.
     pub fn epoch(&self) -> Result<u64> {
         let manifest = self.archive.manifest();
         manifest.check_writer(self.writer)?;

@@ -31,7 +31,7 @@ pub const FOLDER: &str = "layers";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayerId {
     /// The archive's epoch when the layer was written. The epoch rises whenever a node takes over
-    /// archiving.
+    /// archiving, and before each sweep for orphaned files.
     pub epoch: u64,
     pub random: u64,
 }

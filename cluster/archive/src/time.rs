@@ -95,8 +95,9 @@ impl Target {
 }
 
 /// Parses a time in RFC 3339 format, or a date and a time of day followed by a zone: an offset,
-/// `UTC`, or a name such as `Europe/Berlin`. Returns `None` for ambiguous input: any zone
-/// abbreviation other than `UTC`, or a local time that a daylight saving change skips or repeats.
+/// `UTC`, or a name such as `Europe/Berlin`. Returns `None` for ambiguous input: a zone
+/// abbreviation that stands alone and is not a name for UTC (such as `GMT` or `Z`), or a local time
+/// that a daylight saving change skips or repeats.
 fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     let is_letter = |one: char| one.is_ascii_alphabetic();
     let is_offset = |zone: &str| zone.starts_with(['+', '-']);

@@ -208,7 +208,8 @@ impl State {
 
     fn advance_role(&mut self, (role, epoch): (ClusterRole, u64), changes: &mut Vec<Change>) {
         let (known_role, known_epoch) = std::mem::replace(&mut self.role, (role, epoch));
-        // Record a change of the role or the epoch, except when the cluster gets its first epoch.
+        // Record every change of the role. Record a change of the epoch too, unless it is the
+        // cluster's first epoch.
         if role != known_role || epoch != known_epoch && known_epoch > 0 && epoch > 1 {
             let description = format!("this cluster is now {} in epoch {epoch}", role.name());
             changes.push(Change { kind: "replication", node: None, description });

@@ -245,9 +245,9 @@ impl Heartbeats {
             .record_round(self.membership.nodes().into_iter().filter_map(count));
     }
 
-    /// Learns this node's own `NodeState` from heartbeats. A node whose disk is full or stalled may
-    /// be unable to apply the membership change that drains or undrains it. So until the node has
-    /// caught up again, it takes its state from the peer with the highest watermark.
+    /// Learns this node's own `NodeState` from heartbeats. A node whose disk is full, stalled or
+    /// slow may be unable to apply the membership change that drains or undrains it. So until the
+    /// node has caught up again, it takes its state from the peer with the highest watermark.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
         let reports = responses.values().filter_map(|response| response.progress);

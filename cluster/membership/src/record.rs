@@ -53,13 +53,14 @@ impl std::str::FromStr for Locality {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// The node stores all rows, is a Raft voter, may lead journals, and serves SQL.
+    /// The node stores all rows, may be a Raft voter, may lead journals, and serves SQL.
     #[default]
     Full,
-    /// The node is a Raft voter and keeps the journals, but stores no user rows and serves no SQL.
+    /// The node keeps the journals and may be a Raft voter, but stores no user rows and serves no
+    /// SQL.
     Witness,
-    /// The node keeps the journals and stores all rows, or the part selected by `--share`. It is a
-    /// Raft voter and may lead journals, but serves no SQL.
+    /// The node keeps the journals and stores all rows, or the part selected by `--share`. It may
+    /// be a Raft voter and may lead journals, but serves no SQL.
     Storage,
     /// The node serves SQL, but reads rows from the nearest nodes that store them. It is never a
     /// Raft voter.

@@ -36,7 +36,7 @@ struct DurablePositions {
 pub(crate) struct Trimmer {
     context: Arc<Context>,
     network: Network,
-    /// The size limit of a journal, from `--max-journal-retention`.
+    /// The size limit of the WAL that all journals share, from `--max-journal-retention`.
     retention_bytes: Option<u64>,
     durable: Mutex<HashMap<u64, Positions>>,
 

@@ -113,8 +113,8 @@ pub struct Membership {
     /// decommissioned, whatever the membership table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
-    /// This node's state as its peers report it in heartbeats. Set while a full or stalled disk
-    /// keeps this node from applying the membership change itself.
+    /// This node's state as its peers report it in heartbeats. Set while a full, stalled or slow
+    /// disk keeps this node from applying the membership change itself.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,

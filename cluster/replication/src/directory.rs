@@ -22,9 +22,9 @@ pub type Revision = (TimelineId, u64);
 pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
-    /// Whether the cluster has streamed commits from the primary since the last failover. Only then
-    /// can its lag exceed the limit on replication lag (the RPO limit) and pause the primary's
-    /// commits.
+    /// Whether the cluster has streamed commits from the primary since the last failover. Only such
+    /// standbys count for the limit on replication lag (the RPO limit): the primary pauses commits
+    /// when all of them lag by more than that limit.
     pub has_streamed: bool,
 }
 

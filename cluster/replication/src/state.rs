@@ -44,8 +44,9 @@ enum Role {
 pub struct Announcement {
     pub cluster: Uuid,
     pub timeline: TimelineId,
-    /// The sender's list of timelines, one for each primary so far. It is omitted if the receiver
-    /// is known to have reached `timeline`, the latest one.
+    /// The sender's list of timelines, one for each of the latest primaries (at most
+    /// `MAX_TIMELINES`). It is omitted if the receiver is known to have reached `timeline`, the
+    /// latest one.
     pub history: Option<Vec<Timeline>>,
     pub role: ClusterRole,
     pub attempts: u64,
@@ -172,8 +173,7 @@ impl State {
     }
 
     /// The replication state of a copied data directory that runs under the new cluster id
-    /// `cluster`. The copy is a primary or a standby as the original was, but knows no other
-    /// clusters.
+    /// `cluster`. The copy keeps the role of the original, but knows no other clusters.
     pub fn of_copy(&self, cluster: Uuid) -> State {
         if self.is_writable() {
             return self.detached(cluster, StreamPosition::default());
@@ -284,8 +284,8 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns this cluster's new state after another cluster has announced its own, or `None` if
-    /// nothing changes.
+    /// Returns this cluster's new state after another cluster has announced its own. Like all
+    /// transitions of `State`, it returns `None` if nothing changes.
     ///
     /// `check` says whether this cluster's journals contain the [position](State::switchover_fork)
     /// at which the standby took over in a switchover. A switchover cannot complete without that

@@ -90,8 +90,8 @@ pub(crate) struct StateMachineShared {
 struct TrimPoints {
     /// The states from which a snapshot may be built, in ascending order.
     states: VecDeque<MachineState>,
-    /// The number of journal entries between two consecutive points at which the log can be
-    /// trimmed.
+    /// The number of journal entries after which another trim point is added. A new WAL segment
+    /// adds one sooner.
     stride: u64,
     /// The newest WAL segment in which a trim point (a saved state up to which the log can be
     /// trimmed) has been recorded.
@@ -327,8 +327,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
-            // Collect all entries that are available now, deliver them to the crossbar in one call,
-            // and then complete their appends.
+            // Collect the entries that are available now, up to the size limits of one delivery.
+            // Deliver them to the crossbar in one call, and then complete their appends.
             let (mut deliveries, mut responses, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut next = Some(first);
             let mut is_full = false;
@@ -364,8 +364,9 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        // Build a snapshot only from a saved state whose entries storage has already persisted. A
-        // snapshot ahead of storage would purge entries that must be delivered again after a crash.
+        // Unless openraft forces a snapshot, build one only from a saved state whose entries
+        // storage has already persisted. A snapshot ahead of storage would purge entries that must
+        // be delivered again after a crash.
         let possible = self.shared.trim_points.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }

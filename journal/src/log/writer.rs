@@ -326,8 +326,8 @@ impl Writer {
     }
 
     /// Updates the writer's bookkeeping for a record that is added to the batch. An entry raises
-    /// its group's highest index in the current segment; any other record updates its group's
-    /// metadata.
+    /// its group's highest index in the current segment. A vote, purge, commit index or snapshot
+    /// record updates its group's metadata.
     fn track_record(&mut self, record: &Record) {
         if record.kind == RecordKind::Entry {
             if let Some(segment) = self.segments.last_mut() {

@@ -13,8 +13,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// The maximum number of `Step`s (leading parts of a deleted key range, each with its own
-/// timestamp) that one range keeps. At this limit, every second step is dropped.
+/// When a deleted key range has this many `Step`s (leading parts of the range, each with its own
+/// timestamp), every second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the

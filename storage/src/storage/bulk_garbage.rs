@@ -58,8 +58,8 @@ impl BulkGarbage {
     }
 
     /// Returns the bytes of old row versions that bulk changes have left behind, if a full
-    /// compaction is due. It is due when all those versions are below `horizon`, and their size has
-    /// grown since the engine last declined a full compaction.
+    /// compaction is due. It is due when all those versions can be garbage collected at `horizon`,
+    /// and their size has grown since the engine last declined a full compaction.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

@@ -64,8 +64,8 @@ impl ReadAhead {
 }
 
 impl Cursor {
-    /// Opens a cursor at the first record in `range`, or returns `None` if the range is empty. The
-    /// read-ahead budget is divided among `cursors` cursors.
+    /// Opens a cursor at the first record in `range`, or returns `None` if the layer has no record
+    /// in that range. The read-ahead budget is divided among `cursors` cursors.
     pub fn open(
         reader: &LayerReader,
         range: &KeyRange,

@@ -58,9 +58,9 @@ impl Manifest {
     }
 
     fn salvage_update(&mut self, update: &Update) {
-        // The archive's epoch rises when a new archiver takes over, and the edit that recorded this
-        // may be the lost one. So take the epoch from the id of this update's layer, which is
-        // correct because the update was valid when it was written.
+        // The archive's epoch rises when a new archiver takes over and before each sweep for
+        // orphaned files, and the lost edit may have raised it. So take the epoch from the id of
+        // this update's layer, which is correct because the update was valid when it was written.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }

@@ -13,8 +13,8 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::envelope::{HEADER, HEADER_COPY};
 
-/// The folders that belong to the archive. Only these are touched, because the archive's root may
-/// be a mount point with other contents.
+/// The folders that belong to the archive. No other folder is touched, because the archive's root
+/// may be a mount point with other contents.
 const FOLDERS: [&str; 5] = ["layers", "edits", "checkpoints", "pins", "clock"];
 const OTHERS: u32 = 0o007;
 

@@ -42,7 +42,7 @@ const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
 /// slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// If this node's clock is at least this far behind another node's, it steps forward instead of
+/// If this node's clock is more than this far behind another node's, it steps forward instead of
 /// slewing. Smaller differences are slewed, because the other nodes might not notice so small a
 /// step.
 const PEER_STEP: i64 = 20 * MILLISECOND;

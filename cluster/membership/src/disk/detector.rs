@@ -83,8 +83,9 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// Creates a detector. An operation counts as stalled after `STALL_LIMIT` or
-    /// `min_election_timeout`, whichever is longer.
+    /// Creates a detector. Its stall limit is `STALL_LIMIT` or `min_election_timeout`, whichever is
+    /// longer. An operation that reaches the limit counts as a stall only if the peers wait much
+    /// less, or once it has taken `LIMITS_WITHOUT_COMPARISON` times the limit.
     pub fn new(min_election_timeout: Duration) -> Detector {
         Detector {
             limit: STALL_LIMIT.max(min_election_timeout),

@@ -29,9 +29,9 @@ struct Request {
 /// The message for the operator, or the reason for a refusal.
 type Response = Result<String, String>;
 
-/// Forwards `command` to a peer if this node's disk is full or stalled, and returns the peer's
-/// response. Returns `None` if this node should commit the command itself, or if no peer accepted
-/// it.
+/// Forwards a drain or undrain command to a peer if this node's disk is full or stalled, and
+/// returns the peer's response. Returns `None` if this node should commit the command itself, or if
+/// no peer accepted it.
 pub(crate) async fn forward(
     context: &Context,
     command: &Command,

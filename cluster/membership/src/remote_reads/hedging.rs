@@ -27,7 +27,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// replica answers liveness probes, because it may be blocked on its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
 /// Limits the reads that are also sent to a second replica (hedged) as soon as the first replica is
-/// slow, without checking whether it is alive: at most one in this many reads.
+/// slow, without checking whether it is alive. After a burst of `HEDGES_IN_A_BURST` hedges, at most
+/// one in this many reads is hedged in that way.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
@@ -242,6 +243,7 @@ mod tests {
         assert!(overtaking_fails.abandoned.lock().is_empty());
     }
 
+    /// The limit of a tenth applies in addition to an initial burst of `HEDGES_IN_A_BURST` reads.
     #[tokio::test(start_paused = true)]
     async fn at_most_a_tenth_of_remote_reads_are_repeated_on_a_second_replica() {
         let (read, budget) = (short(&[80, 80]), Budget::default());

@@ -10,7 +10,7 @@ use protocol::journal::Position;
 
 use crate::record::NodeRecord;
 
-/// The default size limit of a journal is never below this value.
+/// The default size limit of the WAL that all journals share is never below this value.
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The size limit of the log. By default it is at least the size of storage, because replaying a

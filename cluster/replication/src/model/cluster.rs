@@ -291,7 +291,8 @@ impl Cluster {
     /// Simulates a standby's request for one batch of this cluster's commit stream. The batch
     /// starts at `from`. It ends at the first commit that changes rows or the switchover marker
     /// (the record of a switchover in progress), or else at the end of the stream. A batch without
-    /// such a commit is returned only if `to_end` is set.
+    /// such a commit is returned only if `to_end` is set, or if the stream has reached `until` or
+    /// the end of its timeline.
     pub fn send(
         &self,
         from: &Checkpoint,

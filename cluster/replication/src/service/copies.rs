@@ -19,8 +19,7 @@ pub const COPY_ADVICE: &str = "This data directory is a copy, so it is cut off f
     node confirm-move if it replaces the original for good.";
 
 /// Adapts replication state that was copied with the data directory to the copy's cluster id
-/// `cluster`. The result is a primary or a standby as the original was, but lists no other
-/// clusters.
+/// `cluster`. The result keeps the role of the original, but lists no other clusters.
 pub(super) fn without_other_clusters(inherited: &Record, cluster: Uuid) -> Record {
     Record { state: inherited.state.of_copy(cluster), directory: Directory::new(cluster) }
 }

@@ -12,8 +12,8 @@ use protocol::threshold::Threshold;
 use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
-/// The maximum size of one ingestion, which writes part of a sorted stream directly to an SSTable.
-/// Each ingestion becomes durable atomically.
+/// An ingestion, which writes part of a sorted stream directly to an SSTable, ends once it has
+/// written this many bytes. Each ingestion becomes durable atomically.
 const STREAM_BYTES: Threshold = Threshold::new(60 << 20, 16_384..=262_144);
 /// When level 0 of the LSM tree has this many sorted runs, bulk loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
