@@ -53,8 +53,8 @@ impl Listeners {
                 ));
             }
         }
-        // Bind exactly the given HTTP address, never all interfaces, because the status routes have
-        // no authentication.
+        // Bind exactly the given HTTP address and never widen it to all interfaces, because the
+        // status routes have no authentication.
         let http = bind(options.http_addr.exactly("--http-addr"), "--http-addr").await?;
         let nodes = bind(socket(&options.node_addr), "--node-addr").await?;
         let listeners = Listeners { sql, http, nodes };

@@ -12,7 +12,8 @@ use crate::cli::StartOptions;
 /// the limit.
 const NODE_PERCENT: u64 = 60;
 /// The default memory limit of a node exceeds the size of its caches by at least this much, so that
-/// statements have memory to work with.
+/// statements have memory to work with. However, the limit is never raised above 80% of the
+/// available memory.
 const WORKING_BYTES: u64 = 256 << 20;
 
 pub fn budget(options: &StartOptions) -> Budget {

@@ -202,8 +202,8 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
 }
 
 /// Returns an error if `--standby-of` now names a cluster that is unrelated to this data directory,
-/// that is, not its primary or one of that primary's standbys. Otherwise the future never
-/// completes.
+/// that is, not its primary or one of that primary's standbys. Otherwise, and in the cases that
+/// `check_upstream` skips, the future never completes.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,

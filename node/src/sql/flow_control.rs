@@ -31,8 +31,8 @@ use transport::{Caller, Class, Route, Service};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
-/// A commit is subject to flow control if it has at least `LARGE_WRITES` writes or `LARGE_BYTES`
-/// bytes of values.
+/// An internal commit is subject to flow control if it has at least `LARGE_WRITES` writes or
+/// `LARGE_BYTES` bytes of values. A commit that is submitted for a session never is.
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 

@@ -228,8 +228,9 @@ impl IndexCheck {
         Ok(entries)
     }
 
-    /// Whether a vector index entry is stored in the list of its nearest centroid. Writers add
-    /// entries to a *pending* list, and a background job later moves them.
+    /// Whether a vector index entry has left the pending list and is stored in the list of its
+    /// nearest centroid, in any generation of centroids. Writers add entries to a *pending* list,
+    /// and a background job later moves them.
     fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
         let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
         let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };

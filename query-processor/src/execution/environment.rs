@@ -83,8 +83,8 @@ pub struct StatementScope {
     pub may_flush: bool,
     pub transaction_deadline: Instant,
     pub constraint_timing: Vec<(Oid, bool)>,
-    /// Whether a procedure may COMMIT or ROLLBACK. It may only outside an explicit transaction
-    /// block.
+    /// Whether a procedure may COMMIT or ROLLBACK. It may not in an explicit transaction block, or
+    /// in a query string with several statements.
     pub may_commit: bool,
 }
 

@@ -123,7 +123,8 @@ impl Prepared {
         }
     }
 
-    /// Marks the statement as coming from the simple query protocol, which has no parameters.
+    /// Marks the statement as one that has no parameters, such as a statement of the simple query
+    /// protocol.
     pub fn without_parameters(mut self) -> Prepared {
         self.without_parameters = true;
         self

@@ -82,7 +82,8 @@ pub struct RowName {
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Columns>,
     /// The `ctid` that the row had before the change, by which the replay finds it on the new
-    /// primary. Set if that row may exist but its values are unknown.
+    /// primary. Set if the table has no primary key, and that row may exist but its values are
+    /// unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     ctid: Option<String>,
 }

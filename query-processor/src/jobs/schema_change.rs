@@ -107,7 +107,7 @@ async fn validate(system: &SystemSession, job: &Job) -> SqlResult<WorkResult<()>
 }
 
 /// The relation's descriptor at the end of the job: with the job's change made valid if it
-/// succeeded, and removed otherwise. Also returns the key prefix of any data that is then no longer
+/// succeeded, and undone otherwise. Also returns the key prefix of any data that is then no longer
 /// needed. `None` if the descriptor needs no change.
 fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
     let succeeded = job.state == State::Succeeded;

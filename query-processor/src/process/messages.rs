@@ -259,7 +259,7 @@ pub enum Request {
     Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// Releases an advisory lock. Response: `bool`, whether it was held.
     Unlock { lock: WireLock },
-    /// Releases all advisory locks of a session. Response: `()`.
+    /// Releases all session-level advisory locks of a session. Response: `()`.
     UnlockSession { process_id: i32 },
     /// Lists the advisory locks, for `pg_locks`. Response: `Vec<WireLockRow>`.
     Locks,
@@ -304,8 +304,8 @@ pub enum Request {
     TemporaryTable,
     /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
-    /// Resets the statistics of the given statements, or those of all tables if `statements` is
-    /// `None`. Response: `()`.
+    /// Resets the statistics of the given statements, or those of all tables and databases if
+    /// `statements` is `None`. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
 }
 
@@ -354,7 +354,8 @@ pub enum AsyncRequest {
     /// Adds the process's table and statement counters to the node's cumulative statistics.
     /// Response: `()`.
     Usage { counted: Counted },
-    /// Sends a request to the other nodes. Response: [`crate::services::peers::Replies`].
+    /// Sends a request to every node that it applies to, including this one. Response:
+    /// [`crate::services::peers::Replies`].
     AskCluster { request: crate::services::peers::Request },
     /// Sends a row or table lock request to a lock table. Response: [`locks::Routed`].
     Locks { target: locks::Target, request: locks::Request },

@@ -342,9 +342,9 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // Forget the session's last submitted commit only if the query processor had finished that
-        // commit when it sent this update. The session's next commit may already be under way, and
-        // must stay recorded.
+        // Forget the session's last submitted commit only if the query processor had already
+        // submitted that commit when it sent this update. The session's next commit may already be
+        // under way, and must stay recorded.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {

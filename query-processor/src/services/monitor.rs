@@ -21,7 +21,7 @@ pub trait Monitor: Send + Sync {
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>>;
 
     /// Resets the `pg_stat_statements` entries that match `statements`. If `statements` is `None`,
-    /// resets the table statistics instead.
+    /// resets the statistics of tables and databases instead.
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>);
 
     /// Rows written through this node since the table's last ANALYZE.

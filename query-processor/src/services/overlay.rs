@@ -12,8 +12,9 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// The maximum number of extra rows that a scan reads from storage at once, to make up for stored
-/// rows that pending writes have deleted.
+/// A scan reads more rows from storage at once than it needs, to make up for stored rows that
+/// pending writes have deleted. This is the largest size to which it increases a read for that
+/// reason.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;

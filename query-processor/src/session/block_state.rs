@@ -122,9 +122,9 @@ impl BlockState {
         self.last_commit = self.last_commit.max(tau);
     }
 
-    /// Whether the open transaction must move its snapshot forward before its next statement. Under
-    /// READ COMMITTED the snapshot must include all commits; otherwise it must include those of the
-    /// sessions that previously held its advisory locks.
+    /// Whether the open transaction must catch up before its next statement. Under READ COMMITTED
+    /// it must catch up with all commits; otherwise only with those of the sessions that previously
+    /// held its advisory locks.
     pub fn is_snapshot_behind(&self) -> bool {
         self.transaction().is_some_and(|open| match open.is_read_committed() {
             true => !self.is_snapshot_current,

@@ -39,8 +39,8 @@ use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
 /// The maximum number of keys and ranges that COMMIT of a READ COMMITTED transaction checks for
-/// conflicts directly on the connection task. With more, or if the transaction is a second old or
-/// older, the check runs on a worker thread.
+/// conflicts directly on the connection task. With more, or if the transaction is at least a second
+/// old, or if storage is remote, the check runs on a worker thread.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 /// Gives a READ COMMITTED transaction a snapshot with everything that was acknowledged so far.

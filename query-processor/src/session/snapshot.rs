@@ -45,7 +45,7 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && transaction.take_refreshes()
         && !session.portals.has_running()
     {
-        // The transaction has waited for a lock. Advance the snapshot to include the commits of the
+        // LOCK TABLE has requested a refresh. Advance the snapshot to include the commits of the
         // lock's previous holders, unless they changed something that this transaction has read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
@@ -183,8 +183,9 @@ pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironme
 }
 
 /// After the transaction has taken advisory locks, advances its snapshot to include the commits of
-/// the locks' previous holders. Under READ COMMITTED, it advances the snapshot to include all
-/// commits. The caller must ensure that no running statement uses a relation.
+/// the locks' previous holders. If the snapshot cannot advance, later reads are checked against
+/// those commits instead. Under READ COMMITTED, it advances the snapshot to include all commits.
+/// The caller must ensure that no running statement uses a relation.
 pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
     let Some((transaction, catalog)) =
         session.block.transaction().cloned().zip(session.block.catalog().cloned())

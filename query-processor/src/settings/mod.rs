@@ -261,8 +261,8 @@ impl Settings {
         }
     }
 
-    /// Whether the session may only read, because it connected through the endpoint's reader
-    /// address or because the cluster is a standby.
+    /// Whether the session may only read, because it connected through the node's read-only address
+    /// (`--reader-addr`) or because the cluster is a standby.
     pub fn reads_only(&self) -> bool {
         self.is_on("in_hot_standby")
     }

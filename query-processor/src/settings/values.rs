@@ -252,7 +252,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
     }
 }
 
-/// Whether `value` looks like a locale name, such as `C` or `de_DE.UTF-8`.
+/// Whether `value` looks like a locale name, such as `C` or `de_DE.UTF-8`. Messages are in English
+/// whichever locale is set.
 fn is_locale(value: &str) -> bool {
     let base = value.split(['.', '@']).next().unwrap_or_default();
     let (language, country) = base.split_once('_').unwrap_or((base, "XX"));

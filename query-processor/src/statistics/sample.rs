@@ -171,8 +171,8 @@ fn column_statistics(
     let (n, d) = (present.len() as f64, runs.len() as f64);
     let total = total_rows as f64 * (1.0 - null_fraction);
     // Estimate the number of distinct values with the Haas–Stokes estimator, as PostgreSQL does.
-    // The sample has `n` of the table's `total` rows and `d` distinct values, of which `once` occur
-    // only once.
+    // The sample has `n` of the column's `total` non-null values and `d` distinct values, of which
+    // `once` occur only once.
     let distinct = if n > 0.0 && n < total { n * d / (n - once + once * n / total) } else { d };
     let distinct_fraction = if total > 0.0 { distinct / total } else { 0.0 };
     let mut by_count: Vec<(&Datum, usize)> =

@@ -163,6 +163,7 @@ impl Transaction {
 mod tests {
     use super::*;
 
+    /// Also checks that the ranges are widened to the whole index only if there are many floors.
     #[test]
     fn merging_conflict_check_ranges_still_covers_every_original_range() {
         for (floors, is_widened) in [(3, false), (40, true)] {

@@ -55,8 +55,8 @@ struct State {
     /// The row locks that were taken to queue for contended keys, each with its sequence number.
     /// They may be released before the transaction ends.
     permits: Vec<(u64, Bytes)>,
-    /// Locks that have not been requested yet. They are requested at the end of the statement, and
-    /// taken only if they are free.
+    /// Locks that have not been requested yet. They are requested at the end of the statement at
+    /// the latest, and taken only if they are free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
     /// A timestamp at or after the commits of this transaction and of the previous holders of its

@@ -121,8 +121,8 @@ struct Inner {
     absent: AbsentKeys,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
-    /// Whether the transaction has waited for a lock. If so, its snapshot should advance to include
-    /// the commits of the lock's previous holders.
+    /// Whether LOCK TABLE has requested that the snapshot advance to include the commits of the
+    /// lock's previous holders.
     refreshes: bool,
     /// The contended keys. While this is set, a statement that is about to write one of them stops
     /// and queues for the key's row lock.

@@ -266,9 +266,10 @@ impl StagedCommit {
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
-        // Before this large transaction is published, move the staged writes of other published
-        // large transactions into these tables. Two published transactions must not both have a
-        // staged write of the same key, because readers would not know which is newer.
+        // Before this large transaction is published, finish the published large transactions that
+        // use any of the same tables, by moving their staged writes to their tables. Two published
+        // transactions must not both have a staged write of the same key, because readers would not
+        // know which is newer.
         for other in others.iter().filter(|other| other.phase == Phase::Published) {
             finish(&services, other.id, || self.keep_alive())?;
         }

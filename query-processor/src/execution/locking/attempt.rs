@@ -50,8 +50,8 @@ pub enum Restart {
 
 #[derive(Default)]
 struct State {
-    /// Whether the statement is executing on the connection's task or on its own thread. `None`
-    /// while the statement cannot be restarted.
+    /// Whether the statement is executing on the connection's task, on its own thread or inside a
+    /// function. `None` while the statement cannot be restarted.
     runner: Option<Runner>,
     restart: Option<Restart>,
     /// The keys of the rows that have matched the statement in this execution. A restart processes

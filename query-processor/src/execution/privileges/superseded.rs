@@ -52,7 +52,8 @@ pub(super) fn check_superseded(
 
 /// Checks that the session may run the old definition of a function that was replaced after the
 /// snapshot. No check is needed if the client calls the function directly and it runs with the
-/// caller's privileges, because the client could run the body itself.
+/// caller's privileges, because the client could run the body itself. In a historical read, this
+/// function also skips the check for a direct call of a SECURITY DEFINER function.
 pub fn check_superseded_call(
     environment: &StatementEnvironment,
     routine: &Routine,

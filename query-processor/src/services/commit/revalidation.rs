@@ -270,10 +270,11 @@ pub struct Revalidation {
 
 impl Revalidation {
     /// Whether the refusal might not be a real conflict, so that it is worth checking for conflicts
-    /// in storage. There are three such cases. The snapshot may only be too old. A large
-    /// transaction may have conflicted on a fence id, which several tables share. Or an entry may
-    /// have been removed from a range that an exclusion constraint checked; adjudicators cannot
-    /// tell that from an added entry.
+    /// in storage. There are four such cases. The snapshot may only be too old. A large transaction
+    /// may have conflicted on a fence id, which several tables share. An entry may have been
+    /// removed from a range that an exclusion constraint checked; adjudicators cannot tell that
+    /// from an added entry. Or the refusal is `Fenced`, and either names no key or concerns a
+    /// transaction in locking mode (see [`Scope::is_locking`]).
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
@@ -317,7 +318,7 @@ impl Revalidation {
     /// that depend on a table's rows, such as the checks of DDL. They cannot be run against
     /// storage, because storage does not record a table's readers. The separate commit succeeds
     /// only if the adjudicators' conflict history reaches back to the snapshot. Returns its id and
-    /// timestamp.
+    /// timestamp, or `None` if it was not needed or gave no answer about conflicts.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

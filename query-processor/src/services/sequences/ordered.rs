@@ -55,7 +55,7 @@ pub(super) fn forward(
 }
 
 /// For each sequence, the values that the session's bulk statements have prefetched but not used.
-/// They are stored with the sequence's generation at that time, which RESTART increments.
+/// They are stored with the sequence's generation at that time, which ALTER SEQUENCE increments.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

@@ -23,8 +23,8 @@ use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
-/// The number of read timestamps for which the list of prepared or published large transactions is
-/// cached.
+/// The maximum number of timestamps for which the list of prepared or published large transactions
+/// is cached.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
 /// The maximum number of keys that one poll for changed keys returns while a large transaction is
 /// published. If there are more, the poll returns `None`.
@@ -36,8 +36,9 @@ pub struct StagedStorage {
     /// the value that `staged_changed_at` had during that check. While `staged_changed_at` still
     /// has this value, reads need not look for staged writes.
     quiet_at: AtomicU64,
-    /// For each recently read timestamp, the states of the large transactions that were prepared or
-    /// published at that time. The newest entry is first.
+    /// The states of the large transactions that were prepared or published at recently read
+    /// timestamps. An entry's key is the read's timestamp or `staged_changed_at`, whichever is
+    /// earlier, so all reads after the last change share one entry. The newest entry is first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
 }
 

@@ -119,9 +119,9 @@ impl LineReader {
                     _ => 1,
                 };
                 let (next, terminator) = (position + length, rest[position + length - 1]);
-                // All lines must end with the same terminator. Two are exempt, because clients
-                // append their own terminator there: the last line of the input, and the line with
-                // the end marker `\.`.
+                // All lines must end in the same byte, so LF and CRLF may be mixed. Two are exempt,
+                // because clients append their own terminator there: the last line of the input,
+                // and the line with the end marker `\.`.
                 let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
                 if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
                     return Err(stray_line_end(terminator, self.options.format));

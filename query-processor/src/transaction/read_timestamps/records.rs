@@ -1,5 +1,6 @@
-//! The keys and ranges that a READ COMMITTED transaction has written or locked, oldest first. Each
-//! is recorded with the timestamp from which COMMIT must check it for conflicts.
+//! The keys and ranges that a READ COMMITTED transaction has written, locked or guarded against
+//! concurrent writes, oldest first. Each is recorded with the timestamp from which COMMIT must
+//! check it for conflicts.
 //!
 //! A large transaction spills its older records to a temporary file. Lookups do not search that
 //! file, so a spilled key that is written or locked again gets a second record.

@@ -98,8 +98,8 @@ impl TableAccess {
         self.0.lock().locks.len()
     }
 
-    /// Forgets all table locks except the first `mark`. If that leaves none, also releases the
-    /// transaction's DDL lease (its expiring lock on tables).
+    /// Forgets all table locks except the first `mark`. If that removes the last one, also releases
+    /// the transaction's DDL lease (its expiring lock on tables).
     pub fn roll_back_to(&self, mark: usize) {
         let undone = self.mark() > mark;
         self.0.lock().locks.truncate(mark);

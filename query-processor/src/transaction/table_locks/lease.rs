@@ -173,8 +173,8 @@ impl Lease {
     }
 
     /// Records that the transaction is waiting for another transaction's DDL lease (an expiring
-    /// table lock). Its own lease then skips its next renewal, so that transactions that wait for
-    /// each other eventually lose their leases.
+    /// table lock), or for a row or table lock. Its own lease then skips its next renewal, so that
+    /// transactions that wait for each other eventually lose their leases.
     pub fn note_wait(&self) {
         self.waited.store(true, Ordering::Relaxed);
     }
