@@ -25,7 +25,7 @@
 //! | `task` | runs one shard's state machine, and performs its outputs |
 //! | `remote` | the interface to shards on other nodes |
 //! | `metrics` | the metrics of one shard |
-//! | `timestamp_lead` | chooses the timestamp lead and the push interval |
+//! | `timestamp_lead` | chooses how far commit timestamps run ahead of the clock, and how often to push closed timestamps |
 //! | `machine` | the state machine, with the rules of the commit protocol |
 //! | `handover` | the state that moves in a planned leader transfer |
 //! | `fences` | locks on the keys of undecided transactions |
@@ -33,7 +33,7 @@
 //! | `schema_history` | the last schema and row change of each table |
 //! | `conflict_history` | the last commits of each key |
 //! | `classes` | the conflict matrix |
-//! | `config` | limits, and mutations for tests |
+//! | `config` | limits, and the bugs that tests inject on purpose |
 //!
 //! Upholds: I1, I2, I3, D2, F1, F2, A1
 

@@ -5,7 +5,8 @@
 //!   one-way   u8 version │ u32 shard │ postcard ShardMessage
 //! ```
 //!
-//! Small messages use the control class, so that they do not queue behind journal entries.
+//! Small messages use the transport's connection for control traffic, so that they do not queue
+//! behind journal entries.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Chooses the timestamp lead and the push interval from measurements. No I/O and no clock.
+//! Chooses the timestamp lead and the push interval from measurements, without I/O or a clock. The
+//! *lead* is how far a leader's commit timestamps run ahead of its clock. The *push interval* is
+//! how often the leader sends closed timestamps to nodes that have readers.
 //!
 //! ```text
 //!   leader  ── at t: close t + lead ──┐             repeats every `interval`
@@ -9,13 +11,13 @@
 //! A new snapshot does not wait if `lead >= delay + interval`, plus a little for commits that wait
 //! for a disk. The lead is nevertheless only the journal's median append latency. The commit wait
 //! then overlaps with replication and costs nothing, while a longer lead would slow every commit.
-//! Within that time, pushes and entries travel as far as the quorum; a more distant reader waits
-//! for the difference.
+//! Within that latency, pushes and entries reach the nodes of the quorum. A more distant reader
+//! waits for its extra delay.
 //!
 //! The reader measures the delay on its own clock, including the error of both clocks, and reports
 //! it to the leader. Nearby readers request closed timestamps on demand, which is quicker than a
-//! push. They still cause a lead: it keeps them from waiting for entries in flight, and lets one
-//! closed timestamp serve all transactions that start within it.
+//! push. The leader still uses a lead for them: it keeps them from waiting for entries in flight,
+//! and lets one closed timestamp serve all transactions that start within the lead.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,11 +1,12 @@
-//! The merge of all journals into one history: a state machine without I/O.
+//! The merge of all journals into one history: a state machine without I/O. A journal is *complete*
+//! up to a timestamp once all of its commits up to that timestamp have been delivered.
 //!
 //! | input | effect |
 //! | --- | --- |
 //! | entry with transactions | buffered; its journal is complete up to the last `tau_commit` |
 //! | ceiling entry | only advances the position |
 //! | closed timestamp | its journal is complete up to `up_to`, once position `after` is delivered |
-//! | pushed closed timestamp | the same, once the journal is also complete up to `in_flight_up_to` |
+//! | closed timestamp that the leader pushed without a request | as above, once the journal is also complete up to `in_flight_up_to`, the last commit that was still being appended |
 //!
 //! [`Merge::release`] returns the transactions up to the timestamp at which all journals are
 //! complete.

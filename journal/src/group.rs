@@ -8,7 +8,7 @@
 //! | `feed` | delivers committed entries to the sink, with back-pressure |
 //! | [`network`], [`wire`] | Raft RPCs, and their encoding between machines |
 //! | `heartbeats` | tolerates round trips longer than the heartbeat interval |
-//! | `commit_updates` | saves messages to followers that have no readers |
+//! | `commit_updates` | avoids separate commit index messages to followers that have no readers |
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
 //! | `lost_voters` | restores a quorum after half of the voters are lost |

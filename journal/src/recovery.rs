@@ -11,9 +11,9 @@
 //!  node 3                   .. 7 8 [voters: 2, term T+1]          replaced by node 2's entries
 //! ```
 //!
-//! Each node gives its configuration entry a different term, so that no two logs have the same id
-//! after different entries. On the other survivors the entry only prevents voting under the old
-//! configuration.
+//! In the picture, `'` marks an edited entry. Each node gives its configuration entry a different
+//! term, so that no two logs have the same id after different entries. On the other survivors the
+//! entry only prevents voting under the old configuration.
 //!
 //! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and
 //! repeats the edit from it after a crash.

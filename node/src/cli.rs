@@ -69,7 +69,7 @@ enum Command {
     #[command(subcommand)]
     Backup(backup::BackupCommand),
     /// Prepare a new cluster from an archive, or bring one table into a running cluster, as of any
-    /// time in its window.
+    /// time that the archive can restore.
     Restore(Box<restore::RestoreCommand>),
     /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
     Clone(restore::RestoreOptions),
@@ -77,7 +77,7 @@ enum Command {
     Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
     Endpoint(Box<endpoint::EndpointOptions>),
-    /// Run another binary on a standby, switch to it, and switch back.
+    /// Upgrade through a standby that runs another binary: create it, switch to it, or switch back.
     #[command(subcommand)]
     BlueGreen(blue_green::BlueGreenCommand),
     /// Upgrade clusters ring by ring and node by node, with health gates and rollback.

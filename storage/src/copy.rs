@@ -6,8 +6,9 @@
 //!
 //! The copy is a consistent snapshot of the rows, superseded versions, outcomes and the [`Applied`]
 //! record. That record comes last, in a chunk of its own, so an engine that has it has the whole
-//! copy. The receiver starts with an empty engine. The chunks of a labelled copy also carry their
-//! [`Position`], so the receiver's engine records where to resume, even after a crash.
+//! copy. The receiver starts with an empty engine. The chunks of a resumable copy (one with a
+//! `Label`) also carry their [`Position`], so the receiver's engine records where to resume, even
+//! after a crash.
 
 use std::ops::Bound;
 use std::sync::Arc;

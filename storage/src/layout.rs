@@ -6,7 +6,7 @@
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
 //! | `Meta` | `garbage` | bytes of bulk garbage since the last full compaction (8), timestamp of the last bulk change (8) |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
-//! | `Meta` | `base` | in a clone, the name of its base |
+//! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone: whether the range was written since (1) |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |

@@ -28,8 +28,8 @@
 //! before it is complete, lowers its index's count by [`RowCacheOptions::misses_per_drop`]. A load
 //! costs about a hundred lookups, so wasted loads add at most a few per cent.
 //!
-//! A full cache evicts with the CLOCK policy (Corbató 1968). If no unused span is near the hand,
-//! the new span is discarded, so that a scan larger than the cache does not flush it.
+//! A full cache evicts with the CLOCK policy (Corbató 1968). If no unused span is near the policy's
+//! clock hand, the new span is discarded, so that a scan larger than the cache does not flush it.
 //!
 //! The idea of a row cache that also records the absence of rows between its entries is ScyllaDB's
 //! ("continuity").

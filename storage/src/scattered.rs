@@ -1,7 +1,7 @@
 //! Scatter-gather reads from remote replicas, each of which stores one [`StorageShard`].
 //!
 //! ```text
-//!  get(key, τ) ──▶ the nearest replica whose share has the key
+//!  get(key, τ) ──▶ the nearest replica whose storage shard has the key
 //!  scan(a..z, τ) ─┬▶ slots   0..128 of a..z at replica 2 ─┬─ merged by key ──▶ rows
 //!                 └▶ slots 128..256 of a..z at replica 5 ─┘
 //! ```
@@ -9,9 +9,9 @@
 //! The local replica stores the system tables and follows the journals, so the watermark, catalog,
 //! outcomes and watches need no other node. A remote replica waits until its watermark reaches τ,
 //! and all replicas then return the same rows. Failover therefore needs no coordination. If replica
-//! 5 fails during the scan above, after the rows up to `m` were returned, its slots are divided
-//! among the other replicas that store them, and the scan resumes there after `m`. A replica
-//! rejects slots that it does not store, so a stale shard map loses no rows.
+//! 5 fails during the scan above, after the rows up to `m` were returned, its hash slots are
+//! divided among the other replicas that store them, and the scan resumes there after `m`. A
+//! replica rejects slots that it does not store, so a stale shard map loses no rows.
 //!
 //! Upholds: I2
 

@@ -13,26 +13,29 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 
 #[derive(clap::Subcommand)]
 pub enum Benchmark {
-    /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
+    /// Run the same pgbench workload on PostgreSQL and on Quorate, alternately, on this machine.
     VsPostgres(Forwarded),
-    /// Backup lag, overhead and memory, and the time to restore and to clone.
+    /// Measure the lag, overhead and memory use of backup, and the time to restore and to clone.
     Backup(Forwarded),
-    /// Clusters on this machine: latency, failover, shards, standby, peers.
+    /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or peers.
     #[command(subcommand)]
     Cluster(Measurement),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Measurement {
-    /// Commits and reads of one client, across zones and across regions.
+    /// Measure one client's commit and read latency, in clusters that span zones or regions.
     Latency(Options),
-    /// Downtime after the leading node, zone or region fails.
+    /// Measure the downtime after the leader's node, zone or region fails.
     Failover(Options),
-    /// Disjoint writes with 1, 2 and 4 adjudicator shards.
+    /// Measure the CPU cost per commit with 1, 2 and 4 adjudicator shards, for writes that do not
+    /// conflict.
     Shards(Options),
-    /// Lag, switchover and failover of a standby cluster at 80 ms.
+    /// Measure the lag, switchover and failover of a standby cluster that is 80 ms from its
+    /// primary.
     Standby(Options),
-    /// Inserts and failover beside PostgreSQL with two standbys and MariaDB Galera.
+    /// Compare Quorate's inserts and failover with those of MariaDB Galera and of PostgreSQL with
+    /// two standbys.
     Peers(Forwarded),
 }
 

@@ -6,10 +6,10 @@ use launch::workspace::{cargo, debug_program, release_program};
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// The program under test; otherwise it is built with optimizations.
+    /// The `quorate` binary to test. Without this option, it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
-    /// Use a debug build of the program.
+    /// Build `quorate` in debug mode instead of with optimizations.
     #[arg(long)]
     debug: bool,
     /// Options of the consistency tests: --layouts, --workloads, --nemeses, --seconds, --clients,
@@ -23,7 +23,7 @@ pub struct Options {
 pub struct SoakOptions {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
-    /// The program under test; otherwise it is built with optimizations.
+    /// The `quorate` binary to test. Without this option, it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
 }

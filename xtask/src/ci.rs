@@ -1,7 +1,7 @@
 //! The steps of `cargo xtask check`, `test` and `ci`.
 //!
 //! The fault and client tests spend much of their time waiting for elections and timeouts, so the
-//! lints run beside them:
+//! lints run in parallel with them:
 //!
 //! ```text
 //! base tier ─ tidy ─ rustfmt ─┬─ build ──┬─┬─ faults tier ─ compat tier ──────────────────┬─
@@ -30,13 +30,16 @@ const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions
 /// The options that select what to run instead of the default (base) tier of tests.
 #[derive(Args)]
 pub struct Options {
-    /// Real nodes and clusters under kills, cut links, bad clocks and failing disks.
+    /// Run the fault tests: real nodes and clusters under kills, cut links, bad clocks and failing
+    /// disks.
     #[arg(long)]
     faults: bool,
-    /// Third-party clients and the live comparison with PostgreSQL. Installs what they need.
+    /// Run the tests of third-party clients and the comparison with a running PostgreSQL. Installs
+    /// what they need.
     #[arg(long)]
     compat: bool,
-    /// The steps of `cargo xtask check`, beside the tests.
+    /// Run the formatting, lint and project-rule checks of `cargo xtask check`, in addition to any
+    /// tests that --faults or --compat select.
     #[arg(long)]
     check: bool,
 }

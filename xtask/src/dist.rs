@@ -32,7 +32,7 @@ pub struct Options {
     /// Output directory [default: target/dist].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// What to make; deb needs dpkg-deb.
+    /// The package formats to build; deb needs dpkg-deb.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tar,deb")]
     format: Vec<Format>,
     /// The gzip level.

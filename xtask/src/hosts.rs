@@ -8,7 +8,7 @@ use launch::workspace::{release_program, root, step};
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// The program under test; otherwise it is built with optimizations.
+    /// The `quorate` binary to test. Without this option, it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
 }

@@ -34,12 +34,12 @@ struct Arguments {
 enum Task {
     /// Check formatting, lints and project rules, without running tests.
     Check,
-    /// Run the base tier, which needs only Rust: unit, simulator, SQL, wire and smoke tests.
-    /// Options choose other tiers.
+    /// Run the base tier of tests, which needs only Rust: unit, simulator, SQL, wire protocol and
+    /// smoke tests. The options select other tiers instead.
     Test(ci::Options),
     /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
-    /// Run every test tier, and the steps of `cargo xtask check`.
+    /// Run all tests, and the formatting, lint and project-rule checks of `cargo xtask check`.
     Ci,
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
@@ -48,19 +48,20 @@ enum Task {
     /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences
     /// (tests/differential).
     DiffPostgres(Forwarded),
-    /// Run generated queries under their normal plans and their reference plans, and report the
-    /// differences.
+    /// Run generated queries with their optimized plans and with unoptimized reference plans, and
+    /// report the differences in the results.
     ReferencePlan(Forwarded),
     /// Simulate a cluster deterministically, under random faults (tests/simulation).
     Sim(simulate::Options),
     /// Run workloads on real nodes under faults, and check their histories (tests/consistency).
     Blackbox(blackbox::Options),
-    /// Run the same workloads for a long time, with one fault a minute, and record resource use.
+    /// Run the workloads of `blackbox` for a long time, with one fault a minute, and record
+    /// resource use.
     Soak(blackbox::SoakOptions),
     /// Upgrade three nodes from an earlier release under load, and roll them back.
     RollingUpgrade(rolling_upgrade::Options),
-    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, disk
-    /// faults and expiry. Needs root.
+    /// Set up a cluster as the documentation describes, with network namespaces as hosts. Run
+    /// pgbench on it during node drains, disk faults and certificate expiry. Needs root.
     Hosts(hosts::Options),
     /// Run a benchmark (tests/bench).
     #[command(subcommand)]

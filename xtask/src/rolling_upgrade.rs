@@ -31,7 +31,7 @@ pub struct Options {
     /// Upgrade from this binary instead.
     #[arg(long, value_name = "PATH", conflicts_with = "from")]
     old_bin: Option<PathBuf>,
-    /// The program under test; otherwise it is built with optimizations.
+    /// The `quorate` binary to test. Without this option, it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
 }

@@ -19,7 +19,7 @@ const CLUSTER_MARKERS: (&str, &str) = (
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// The number of seeds.
+    /// The number of seeds to simulate.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
     /// The first seed.
@@ -30,17 +30,19 @@ pub struct Options {
     seed: Option<u64>,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Simulate whole nodes (tests/simulation/cluster) instead of the state machines alone.
+    /// Simulate whole nodes (tests/simulation/cluster) instead of only the commit protocol's state
+    /// machines.
     #[arg(long)]
     cluster: bool,
-    /// With --cluster: the fault plan, as a name from tests/simulation/plans or as a path.
+    /// With --cluster: the mix of faults to inject, as a name from tests/simulation/plans or as a
+    /// path.
     #[arg(long, requires = "cluster")]
     plan: Option<String>,
-    /// With --cluster: run each seed twice and compare the traces.
+    /// With --cluster: run each seed twice and compare the event traces, to check determinism.
     #[arg(long, requires = "cluster")]
     twice: bool,
-    /// Enable each mutant in turn, and record in docs/internals/evidence.md which checker detects
-    /// it.
+    /// Enable each mutant (a deliberately injected bug) in turn, and record in
+    /// docs/internals/evidence.md which checker detects it.
     #[arg(long)]
     mutants: bool,
 }

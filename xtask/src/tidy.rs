@@ -6,12 +6,12 @@
 //! | [`sizes`] | a Rust file above 1,000 lines that is not exempt |
 //! | [`structure`] | a function above 100 lines; a type with methods in too many files |
 //! | [`code_map`] | a crate that `ARCHITECTURE.md` does not list |
-//! | [`dependencies`] | a dependency against the layering; an external crate without a recorded reason |
-//! | [`features`] | an unused dependency; a crate or feature that would make `cargo test -p CRATE` a second build |
+//! | [`dependencies`] | a dependency that violates the layering; an external crate without a recorded reason |
+//! | [`features`] | an unused dependency; a crate or feature that would make `cargo test -p CRATE` compile the dependencies a second time |
 //! | [`tiers`] | a test that no tier runs |
 //! | [`layers`] | a module of the query processor that uses one above it |
 //! | [`words`] | banned words and identifiers; files and folders with meaningless names |
-//! | [`properties`] | a property that is upheld but not checked, checked but not upheld, or unknown |
+//! | [`properties`] | a numbered guarantee that is marked in the code but in no test, is marked only in a test, or is unknown |
 //! | [`links`] | a broken relative link in a document |
 //! | [`commands`] | a documented test command that matches no test |
 //! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |

@@ -1,8 +1,9 @@
 //! Journal appends: batching decided transactions, and handling each append's result.
 //!
-//! A batch of decided transactions is one entry. Several entries may be in flight, in the order of
-//! their numbers. Until an entry's result is known, its transactions count as written for conflict
-//! detection, and as not durable for replies and closed timestamps.
+//! A batch of transactions that the shard has decided to commit forms one journal entry. Several
+//! entries may be in flight, in the order of their numbers. Until an entry's result is known, its
+//! transactions count as written for conflict detection, and as not durable for replies and closed
+//! timestamps.
 //!
 //! | result | effect |
 //! | --- | --- |

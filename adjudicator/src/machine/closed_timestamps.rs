@@ -2,14 +2,14 @@
 //!
 //! Closing H at position P guarantees that every entry after P has only commits above H.
 //!
-//! | rule | excludes a commit at or below H by |
+//! | rule | who can then add no commit at or below H after P |
 //! | --- | --- |
-//! | closing raises `highest_used` to H | this leader, in the future |
-//! | the answer waits until all commits up to H are durable, and so at or before P | this leader, in the past |
+//! | closing raises `highest_used`, which every new commit must exceed, to H | this leader, with a new commit |
+//! | the answer waits until all commits up to H are durable, and so at or before P | this leader, with a commit already in flight |
 //! | H is at most the durable ceiling, which becomes the successor's floor | any later leader |
 //!
-//! A request raises `highest_used` at once, even if its answer has to wait. Otherwise a stream of
-//! new commits could delay the answer forever.
+//! A request to close a timestamp raises `highest_used` at once, even if its answer has to wait.
+//! Otherwise a stream of new commits could delay the answer forever.
 //!
 //! The ceiling is raised on demand: when a closed timestamp or a vote does not fit under it, and
 //! early when a closed timestamp comes near it, so that steady traffic never waits. An idle
@@ -17,7 +17,8 @@
 //!
 //! A request from a distant node costs a round trip. So while there are readers, commit timestamps
 //! run ahead of the clock by the *timestamp lead*, and the timestamps below them are closed and
-//! pushed unasked. `timestamp_lead` chooses the lead, and `push` sends the results.
+//! sent to the readers' nodes without a request. `timestamp_lead` chooses the lead, and `push`
+//! sends the results.
 //!
 //! # A crash, step by step
 //!

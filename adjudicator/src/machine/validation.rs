@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | 1 | `tau_start` is below the floor | refuse as *too old* |
 //! | 2 | a key, table or range has a conflicting commit since `tau_start` | refuse |
-//! | 3 | a key, table or range is fenced by an undecided transaction | wait if older, else refuse |
+//! | 3 | a key, table or range is fenced by an undecided transaction | wait if this transaction is the older one, else refuse |
 //!
 //! Upholds: I1, I3
 

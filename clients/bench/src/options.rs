@@ -22,9 +22,10 @@ pub enum WorkloadName {
     Tpcb,
     /// The five transactions of TPC-C; --check verifies its consistency conditions
     Tpcc,
-    /// Increments of one row, plain and with merge = delta, in alternating rounds
+    /// Concurrent increments of one row; rounds alternate between a plain column and a merge =
+    /// delta column
     Counter,
-    /// Clients in every region, on rows of their own and of other regions
+    /// Clients in every region, which access rows of their own region and of other regions
     MultiRegion,
 }
 
@@ -160,16 +161,16 @@ pub struct BenchOptions {
     /// tpcc: number of warehouses, each with its stock, ten districts and their customers
     #[arg(long, default_value_t = 1, value_name = "N", help_heading = "Workload")]
     pub warehouses: u32,
-    /// tpcc load: number of items; lower it for a smaller data set
+    /// tpcc, when filling the tables: number of items; lower it for a smaller data set
     #[arg(long, default_value_t = FULL_ITEMS, value_name = "N", help_heading = "Workload")]
     pub items: u32,
-    /// tpcc load: customers per district
+    /// tpcc, when filling the tables: customers per district
     #[arg(long, default_value_t = FULL_CUSTOMERS, value_name = "N", help_heading = "Workload")]
     pub customers: u32,
     /// tpcc: use keying and think times
     #[arg(long, conflicts_with = "rate", help_heading = "Workload")]
     pub think: bool,
-    /// counter: rounds per column kind, each lasting --duration
+    /// counter: number of rounds for each column (plain and merge = delta), each lasting --duration
     #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Workload")]
     pub rounds: u32,
 

@@ -7,7 +7,7 @@
 //! | transaction | share | work |
 //! | --- | --- | --- |
 //! | New-Order | 45 % | orders 5 to 15 items, 1 % from a remote warehouse; 1 % roll back |
-//! | Payment | 43 % | updates a warehouse, a district and a customer, who is remote in 15 % |
+//! | Payment | 43 % | updates a warehouse, a district and a customer, who belongs to another warehouse in 15 % of cases |
 //! | Order-Status | 4 % | reads a customer's last order |
 //! | Delivery | 4 % | deferred; delivers the oldest open order of each district |
 //! | Stock-Level | 4 % | counts the items of the last 20 orders that are low in stock |

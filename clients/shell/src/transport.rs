@@ -1,7 +1,7 @@
 //! Opens the byte stream to a server: host selection, TCP and TLS.
 //!
-//! Unlike libpq, the default never uses plaintext to another machine. That needs `sslmode` or
-//! `--insecure`.
+//! Unlike libpq, the default never uses plaintext to another machine. Plaintext must be allowed
+//! with `sslmode` or `--insecure`.
 //!
 //! | sslmode | TLS | certificate |
 //! |---|---|---|

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! frame   XXH3-64 of the rest (8) │ format (1) │ body
-//! body    length (4) │ LZ4 block             or that in AES-256-GCM: nonce (12) │ ciphertext │ tag (16)
+//! body    length (4) │ LZ4 block
+//!         or those bytes encrypted with AES-256-GCM: nonce (12) │ ciphertext │ tag (16)
 //! ```
 //!
 //! Checksum and encryption key depend on the archive's id, the object's name and the frame's

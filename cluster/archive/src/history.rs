@@ -2,7 +2,8 @@
 //!
 //! A copied or rolled-back data directory has the cluster id of its original and reuses its journal
 //! positions. If the clock went back, it also reuses its range of timestamps. Only the commits
-//! differ. A position is on a history if:
+//! differ. A stream position holds a watermark, an entry position for each journal, and each
+//! journal's *head*: the timestamp of its last commit. It belongs to a node's history if:
 //!
 //! 1. every journal reaches the position;
 //! 2. no commit up to the position is later than its watermark, because the stream would skip that
@@ -14,10 +15,11 @@
 //!  rolled back                 └─ c2 ────── ceiling ─ ceiling ─ c3
 //! ```
 //!
-//! Here c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on
-//! a node that lags. After [`Verdict::Behind`] the caller therefore makes a commit on the source.
-//! On the position's own history that commit comes after the position, and on another history it
-//! does not.
+//! Here c1 to c3 are commits, and `ceiling` is an entry without commits. On the rolled-back node,
+//! c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on a
+//! node that lags. To tell the two cases apart, a caller that gets [`Verdict::Behind`] makes a
+//! commit on the source cluster. That commit comes after the position if the position belongs to
+//! the source's history, and otherwise it does not.
 //!
 //! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit
 //! of all journals.

@@ -12,22 +12,24 @@
 //!
 //! # Rules
 //!
-//! 1. Objects are created once and never changed, unless they are damaged. A layer counts only when
-//!    the manifest names it.
+//! 1. Objects are created once and never changed, unless they are damaged. A layer is part of the
+//!    archive only once the *manifest*, the archive's list of layers, names it.
 //! 2. The manifest changes by numbered, create-only edits. That orders all writers without a lock.
 //! 3. An archiver first claims a new epoch, which fences its predecessor.
-//! 4. A log layer and the journal positions it ends at are one edit, so each commit is archived
-//!    exactly once.
-//! 5. A layer is deleted only after an edit has dropped its last reference. Readers pin first.
-//! 6. Damage never changes a result. A time that needs a lost object is refused, and other times
-//!    are not.
+//! 4. One edit records both a log layer and the journal positions at which it ends, so each commit
+//!    is archived exactly once.
+//! 5. A layer is deleted only after an edit has dropped its last reference. A reader first adds a
+//!    reference of its own, a *pin*.
+//! 6. Damage never changes a result. A restore to a time that needs a lost object is refused; other
+//!    times can still be restored.
 //!
 //! # A worked example, with a crash
 //!
 //! Node 1 archives in epoch 4, up to time 100. It uploads a layer for (100, 101] and stalls before
-//! the edit. Node 2 hears no reports, claims epoch 5, reads its own journals from the manifest's
-//! positions and appends (100, 104]. It also deletes node 1's layer, which is of an old epoch and
-//! not referenced. Node 1 wakes up, finds its edit's number taken, reads the claim and stops.
+//! the edit. Node 2 gets no more reports from node 1, claims epoch 5, reads its own journals from
+//! the manifest's positions and appends (100, 104]. It also deletes node 1's layer, which is of an
+//! old epoch and not referenced. Node 1 wakes up, finds its edit's number taken, reads the claim
+//! and stops.
 //!
 //! `manifest`, `compaction` and `service::election` decide without I/O. [`Archiver`] performs one
 //! blocking step at a time and reads no clock, so the simulation in `tests/` runs it unchanged.

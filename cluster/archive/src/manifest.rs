@@ -9,9 +9,11 @@
 //!                  cutoff
 //! ```
 //!
-//! Within a *span* no commit is missing; time without commits needs no layer. A span can be
-//! restored from its first snapshot on. No log layer straddles a snapshot. A *pin* keeps the layers
-//! of one timestamp, whatever happens to the rest.
+//! A *span* is a time range in which no commit is missing; time without commits needs no layer. A
+//! span can be restored from its first snapshot on. The *windows* are the ranges that can be
+//! restored, data before the *cutoff* may expire, and archiving continues from the *tip*. No log
+//! layer straddles a snapshot. A *pin* keeps the layers of one timestamp, even if the other layers
+//! expire or are merged.
 
 mod edit;
 mod log;

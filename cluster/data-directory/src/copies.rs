@@ -5,7 +5,7 @@
 //! inode on the same host. It is also the original if it takes the original's address, which two
 //! nodes cannot hold at once, and the original directory no longer exists.
 //!
-//! A copy runs under a derived cluster id, which is not stored in the identity. The original's
+//! A copy runs under a derived cluster id, which is not stored in the identity file. The original's
 //! peers, archive, standbys and clients therefore treat it as another cluster. It stays a copy
 //! until an operator decides:
 //!

@@ -9,7 +9,7 @@
 //! | nothing listens | creates the cluster | asks again |
 //! | no answer, or a failed handshake | asks again | asks again |
 //! | member of a cluster | undoes `init` | joins |
-//! | about to create one, with a lower claim | undoes `init` | joins |
+//! | about to create one, with a lower claim (see below) | undoes `init` | joins |
 //! | about to create one, with a higher claim | asks again | asks again |
 //!
 //! A claim is a random number that a node publishes before it probes the others. The node creates

@@ -10,8 +10,8 @@
 //! no edited log ever replicates with an unedited one. Every step is recorded in `recovery.json`:
 //! after a crash a node repeats its step, and a node that has the plan sends it to the others.
 //!
-//! The lost nodes are stored in the identity before the log is edited, and their connections are
-//! rejected from then on.
+//! The lost nodes are stored in the identity file before the log is edited, and their connections
+//! are rejected from then on.
 
 pub mod detach;
 pub mod preview;

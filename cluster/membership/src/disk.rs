@@ -9,8 +9,8 @@
 //!
 //! Example: the leader's file system freezes. Its WAL writer finishes nothing for two seconds,
 //! while the heartbeats of the followers report no such wait. The leader asks a follower to stand
-//! for election, which takes no write of its own, and the followers elect that one. When the write
-//! returns, the node catches up, and ten seconds later it may lead again.
+//! for election. This needs no disk write on the leader, and the other followers elect that
+//! follower. When the write returns, the node catches up, and ten seconds later it may lead again.
 
 pub(crate) mod detector;
 pub(crate) mod forwarding;

@@ -9,10 +9,10 @@
 //! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
 //! | its disk's health and longest wait | judging this node's disk; choosing leaders |
 //! | its watermark | avoiding lagging replicas |
-//! | the caller's state | draining a node whose disk keeps it from applying the change |
+//! | its view of the polling node's membership state | draining a node whose disk keeps it from applying that membership change |
 //!
-//! The last three follow the [`Heartbeat`] as trailing bytes, which older releases neither send nor
-//! read.
+//! The last three items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! send nor read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

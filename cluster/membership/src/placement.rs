@@ -6,13 +6,14 @@
 //! | nodes | voters | survives |
 //! | --- | --- | --- |
 //! | one in each of three zones | 3 | loss of a zone |
-//! | two in each of three zones | 6; the quorum is 4 | loss of a zone; of a zone and a node without data loss |
+//! | two in each of three zones | 6; the quorum is 4 | loss of a zone; losing one more node stops commits but loses no data |
 //! | two regions and a witness in a third | 3 | loss of a region |
 //!
-//! With fewer nodes than the configured voter count, the largest odd number votes. All other nodes
-//! are learners. A voter keeps its vote unless another node improves the spread. A leaving or
-//! [silent](failure_detector) node is chosen last, and keeps its vote until a replacement has
-//! caught up. One change swaps the two, so the number of voters never drops.
+//! With fewer nodes than the configured voter count, the number of voters is the largest odd number
+//! that the nodes allow. All other nodes are learners. A voter keeps its vote unless another node
+//! improves the spread. A leaving or [silent](failure_detector) node is chosen last, and keeps its
+//! vote until a replacement has caught up. One configuration change swaps the node and its
+//! replacement, so the number of voters never drops.
 
 pub mod failure_detector;
 pub mod reconciler;

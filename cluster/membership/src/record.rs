@@ -108,7 +108,7 @@ impl Role {
 /// | joining | yes | no | no | not yet |
 /// | member | yes | yes | yes | yes |
 /// | drained | yes | yes | no | no |
-/// | leaving | yes | until another does | no | no |
+/// | leaving | yes | until another node replaces it as a voter | no | no |
 /// | gone | no | no | no | no, and never again |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

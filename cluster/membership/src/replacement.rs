@@ -2,12 +2,12 @@
 //!
 //! | step | rule |
 //! | --- | --- |
-//! | a node with corrupt files asks whether it may discard them | the other nodes have a quorum and a replica of its rows |
-//! | a node finishes joining at the address of an earlier one | the earlier one is silent, and is decommissioned |
-//! | a member's address answers for another cluster | its peers send a [`Claim`], since the node may have initialized that cluster by mistake |
+//! | a node with corrupt files asks whether it may discard them | it may if the other nodes have a quorum and a replica of its rows |
+//! | a node finishes joining at the address of an earlier one | the earlier node is decommissioned if it does not respond |
+//! | a member's address answers for another cluster | its peers send it a warning, [`Claim`], since the node may have initialized that cluster by mistake |
 //!
 //! The first rule is checked in a transaction that drains the asking node, and drained nodes do not
-//! count as the others. So two nodes that ask at once cannot each rely on the other.
+//! count among the other nodes. So two nodes that ask at once cannot each rely on the other.
 //!
 //! Upholds: D1
 

@@ -10,11 +10,11 @@
 //! | at most one cluster is writable, and it has every acknowledged write | always, without a failover |
 //! | every readable cluster has a prefix of the acknowledged writes | always, without a failover |
 //! | one primary remains and all clusters have its rows | once faults stop |
-//! | the primary has a prefix of the old one's writes, and the export exactly the rest | after one failover |
+//! | the new primary has a prefix of the old one's writes, and the exported lost transactions are exactly the rest | after one failover |
 //! | a readable cluster's rows are those that some primary once had | always |
 //! | a standby has a prefix of its source's rows, or the source refuses it | always |
 //! | each global database has one primary | once faults stop, after a removal and a failover |
-//! | a standby has its primary's rows or an error | once faults stop, after any faults |
+//! | a standby has its primary's rows, or reports an error | once faults stop, after any faults |
 
 #![expect(clippy::print_stdout, reason = "the sizes of the runs are their result")]
 

@@ -1,11 +1,14 @@
 //! The ids of the primary's commits that a standby has applied, so that `sys.transaction_status`
 //! knows them after a promotion.
 //!
+//! In the key below, the *seeding run* is the number of the standby's latest full copy of the
+//! primary's rows.
+//!
 //! ```text
 //!  replication ‖ 2 ‖ seeding run ‖ second in which the ids were made ‖ first id   →   ids, 16 bytes each
 //! ```
 //!
-//! Ids from `pg_current_xact_id()` need none of this: their outcome records are replicated rows.
+//! Ids from `pg_current_xact_id()` are not stored here: their outcome records are replicated rows.
 
 use std::collections::BTreeMap;
 

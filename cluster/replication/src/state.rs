@@ -11,6 +11,11 @@
 //!    timeline
 //! ```
 //!
+//! A *timeline* is the history that one primary writes, and a *fork* is the point at which the next
+//! timeline branches off. A `Switching` primary has stopped writes for a switchover, by a commit
+//! called the *marker*. A `Fenced` cluster is a former primary that refuses writes; it exports the
+//! commits that the new primary lacks. A `Seeding` cluster is copying all rows from the primary.
+//!
 //! The only message is an [`Announcement`] of a state that its sender has committed. It may be
 //! lost, repeated or late.
 

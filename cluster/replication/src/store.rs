@@ -2,9 +2,9 @@
 //!
 //! | row | contents | written |
 //! | --- | --- | --- |
-//! | `state` | [`State`], as JSON | by transitions |
+//! | `state` | [`State`], as JSON | by each transition of the state machine |
 //! | `directory` | [`Directory`], as JSON | when it changes |
-//! | `checkpoint` | a standby's position, as JSON | by every transaction here, so that any two of them conflict |
+//! | `checkpoint` | a standby's position, as JSON | by every transaction on this table, so that any two of them conflict |
 //! | `read-only` | nothing; present unless the cluster is a primary | with a schema change of this table; see [`crate::Gate`] |
 //!
 //! None of them is replicated or backed up.

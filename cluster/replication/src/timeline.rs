@@ -1,12 +1,13 @@
-//! Timelines, and positions in them.
+//! Timelines, and positions in them. A timeline is the history that one primary writes; each
+//! switchover or failover starts a new one.
 //!
 //! ```text
 //!  epoch 1, cluster A   start ───────────── fork ┄┄┄┄ lost in a failover
 //!  epoch 2, cluster B                       start ───────────────▶
 //! ```
 //!
-//! The fork and the start are the same database state, once in A's journals and timestamps and once
-//! in B's.
+//! A's fork and B's start are the same database state. The fork identifies it by A's journal
+//! positions and timestamps, and the start by B's.
 
 use archive::stream::StreamPosition;
 use protocol::Timestamp;

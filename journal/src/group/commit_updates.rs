@@ -6,7 +6,7 @@
 //!
 //! | condition | a commit update is sent |
 //! | --- | --- |
-//! | the follower has readers, or the journal is not busy | immediately |
+//! | the follower's node has transactions that read, or the journal is not busy | immediately |
 //! | otherwise | when the follower gets a reader, or after [`DELAY_MAX`] |
 //!
 //! This affects only latency: a reader waits for the entries that its snapshot needs.

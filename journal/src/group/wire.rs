@@ -7,9 +7,9 @@
 //! ```
 //!
 //! All groups share the connections to a node. Votes, heartbeats and leader transfers use the
-//! control class, so that they do not queue behind entries. Appends with entries are pipelined on
-//! one stream per group, in the journal class. Snapshots use the bulk class; they contain no rows,
-//! so one request is enough.
+//! transport's control traffic class, so that they do not queue behind entries. Appends with
+//! entries are pipelined on one stream per group, in the journal class. Snapshots use the bulk
+//! class; they contain no rows, so one request is enough.
 //!
 //! openraft treats the responses on a stream as cumulative. So a follower omits a response that
 //! would repeat the previous one, as for an append that carries only the commit index.

@@ -5,24 +5,24 @@
 //! is self-delimiting (it has a fixed length or a terminator), so columns need no separators.
 //! Values that are equal under the type's btree operator class have equal bytes.
 //!
-//! | type | bytes after the tag |
+//! | type | bytes after the tag (a lone or parenthesized number is a length in bytes) |
 //! |---|---|
-//! | int2, int4, int8 | 8, big endian, sign flipped: all widths alike |
+//! | int2, int4, int8 | 8, big endian, sign flipped; the same for all three types |
 //! | float4, float8 | 8, order-preserving bits of the `f64`; −0 is 0, one NaN |
-//! | numeric | class, weight (2), groups + 1 (2 each), 0 0; inverted if negative |
+//! | numeric | class, weight (2), each digit group plus one (2 each), two zero bytes; inverted if negative |
 //! | text family, bytea | bytes with 00 as 00 FF, then 00 01; `char(n)` without trailing blanks |
 //! | bool, "char" | 1 |
 //! | oid, date | 4 · time, timestamp: 8 · timetz: instant (8), zone (4) · uuid: 16 |
-//! | interval | its length by PostgreSQL's 30-day month, 16 |
+//! | interval | its duration (16), with a month as 30 days as in PostgreSQL |
 //! | array, record | 01 value or 02 (null) for each member, 00; then an array's dimensions |
 //! | xid8, pg_lsn, macaddr | 8 · money: 8, sign flipped · enum: its position as a float |
 //! | bit | the bytes, as bytea; then the length (4) |
 //! | inet | family, the network's bits in pairs, address |
 //! | range | subtype, 0 if empty, else 1 and the bounds |
-//! | citext | the folded text, as text |
+//! | citext | the case-folded string, encoded as text |
 //! | ltree | as text, with 01 between labels · hstore: its sort key, as bytea |
-//! | vector | 01 and a float for each, 00 |
-//! | multirange | subtype, 01 range for each, 00 |
+//! | vector | 01 and a float for each element, then 00 |
+//! | multirange | subtype, 01 and the range for each member, then 00 |
 //! | user-defined | the datum's kind, then the value |
 //! | jsonb | see `key_json` |
 //!

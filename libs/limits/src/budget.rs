@@ -1,4 +1,4 @@
-//! The memory budgets, and which statements fail when the node exceeds its own.
+//! The memory budgets, and which statements fail when the node exceeds its budget.
 //!
 //! | node's memory | effect |
 //! | --- | --- |

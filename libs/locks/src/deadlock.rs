@@ -5,8 +5,8 @@
 //! | cycle | resolution |
 //! | --- | --- |
 //! | two holders of a table lock ask for a stronger mode | the second to ask fails, whatever its `deadlock_timeout` |
-//! | every member waits for a holder | the victim is the first member whose `deadlock_timeout` expires after the cycle has formed |
-//! | some members wait only for earlier waiters | no victim: the last such member, counting from the one in the row above, moves ahead in its queue |
+//! | every member of the cycle waits for a lock holder | the victim is the first member whose `deadlock_timeout` expires after the cycle has formed |
+//! | some members wait only because they are queued behind other waiters | no victim: one of these members moves ahead in its queue; it is the last one along the cycle, starting from the member whose `deadlock_timeout` expires first after the cycle has formed |
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,8 +1,8 @@
 //! Storage shards: the rows that a storage replica holds.
 //!
-//! Each stripe of keys ([`crate::key::ShardMap`]) is hashed to one of [`SLOTS`] slots, and a
-//! storage shard is a range of slots. Operators name storage shards as nested fractions, so one is
-//! split by copying from it:
+//! Each block of adjacent keys (a *stripe*, see [`crate::key::ShardMap`]) is hashed to one of
+//! [`SLOTS`] slots, and a storage shard is a range of slots. Operators name storage shards as
+//! nested fractions, so a shard can be split by copying each part from a replica of that shard:
 //!
 //! ```text
 //!   slots  0 ────────────────────────────── 256
@@ -10,7 +10,7 @@
 //!          │  1/4   │  2/4   │  3/4   │  4/4   │
 //! ```
 //!
-//! System tables are in every storage shard, even the empty one.
+//! System tables are in every storage shard, even one that has no slots.
 
 use std::fmt;
 use std::str::FromStr;

@@ -39,7 +39,7 @@ pub struct EndpointOptions {
     /// Listen address of the DNS server, for UDP and TCP.
     #[arg(long, env = "QUORATE_ENDPOINT_DNS_ADDR", value_parser = address::listen(53), value_name = "HOST:PORT")]
     dns_addr: Option<ListenAddress>,
-    /// DNS zone of the names writer, reader and TAG.tag.
+    /// DNS zone that contains the served names: writer.ZONE, reader.ZONE and TAG.tag.ZONE.
     #[arg(
         long,
         env = "QUORATE_ENDPOINT_DNS_ZONE",

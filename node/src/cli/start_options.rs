@@ -66,8 +66,8 @@ pub struct StartOptions {
         help_heading = "Cluster"
     )]
     pub join: Vec<String>,
-    /// Create the cluster once every --join address has answered that it has none. Set it on one
-    /// node; it can stay set.
+    /// Create the cluster once every --join address has answered that it belongs to no cluster. Set
+    /// this option on one node; it can stay set.
     #[arg(long, env = "QUORATE_INIT", help_heading = "Cluster")]
     pub init: bool,
     /// Leave the cluster when stopped, and join as a new node at the next start. For readers and
@@ -114,8 +114,8 @@ pub struct StartOptions {
     /// unresponsive machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
-    /// Move the votes of a node that has been silent for TIME to other nodes, and remove it if it
-    /// is ephemeral; at least 3s, or "never".
+    /// When a node has not responded for TIME, replace it as a Raft voter by other nodes, and
+    /// remove it if it is ephemeral; at least 3s, or "never".
     #[arg(long, env = "QUORATE_REPAIR_AFTER", default_value = "30s", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
     pub repair_after: Duration,
     /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary
@@ -192,12 +192,12 @@ pub struct StartOptions {
     /// Memory a statement may use before it spills to disk.
     #[arg(long, env = "QUORATE_QUERY_MEMORY", default_value = "128MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub query_memory: u64,
-    /// Memory at which a statement fails (53200); zero is no limit [default: 1GiB, or 8 times
-    /// --query-memory if larger].
+    /// A statement that uses more memory than this fails (53200); zero is no limit [default: 1GiB,
+    /// or 8 times --query-memory if larger].
     #[arg(long, env = "QUORATE_MAX_STATEMENT_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_statement_memory: Option<u64>,
-    /// Memory of the whole node at which large statements fail (53200); zero is no limit [default:
-    /// 60% of RAM or of the container's limit].
+    /// Large statements fail (53200) when the whole node uses more memory than this; zero is no
+    /// limit [default: 60% of RAM or of the container's limit].
     #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_memory: Option<u64>,
     /// Size of the block cache.

@@ -1,8 +1,9 @@
 //! Statements after an advisory lock see what its earlier holders committed.
 //!
-//! Taking a lock records a *horizon*: a timestamp that covers the commits of all earlier holders.
-//! The statement that takes the lock keeps its snapshot, as in PostgreSQL. The next statement, of
-//! the client or of a volatile function, catches up:
+//! Taking a lock records a timestamp, here called the *horizon* (unrelated to storage's horizon),
+//! that covers the commits of all earlier holders. The statement that takes the lock keeps its
+//! snapshot, as in PostgreSQL. The next statement, of the client or of a volatile function, catches
+//! up:
 //!
 //! | between the snapshot and the horizon | then |
 //! | --- | --- |

@@ -8,6 +8,8 @@
 //!                                           │ nothing                                CLOSED
 //! ```
 //!
+//! *Node progress* is the node's watermark, clock and role when it sent the frame.
+//!
 //! The node forwards the messages of a STATE frame only when it has the whole frame. So the node
 //! has the session's new state before the client learns that its statement has finished.
 

@@ -1,7 +1,8 @@
 //! The RPC client of a query processor process, and the framing of its messages.
 //!
 //! A blocking call takes a socket from a pool and is served by that socket's thread in the node. It
-//! costs two wake-ups and never waits behind another call.
+//! costs two thread wake-ups and never waits behind another call. A response includes the *node
+//! progress*: the node's watermark, clock and role.
 //!
 //! ```text
 //! request:   length (4) │ postcard

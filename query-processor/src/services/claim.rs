@@ -1,5 +1,6 @@
-//! A write or lock on one key: its encoding in spill files, staged blocks and the lock log, and its
-//! conflicts.
+//! A *claim* is a transaction's write or lock on one key. This module defines which claims
+//! conflict, and their encoding in spill files, in the staged blocks of large transactions, and in
+//! the lock log (the stored locks of recent commits).
 //!
 //! ```text
 //!  class (1) │ effect (1) │ key length (4) │ value length (4) │ key │ value          little endian

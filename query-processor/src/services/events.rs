@@ -4,8 +4,8 @@
 //!  table ‖ 1 ‖ time ‖ unique number    a format byte, then the event
 //! ```
 //!
-//! Every event has a key of its own and is written unchecked, so it conflicts with nothing. Events
-//! are written from cluster version 3 on.
+//! Every event has a key of its own and is written without a conflict check, so it conflicts with
+//! nothing. Events are written from cluster version 3 on.
 
 use bytes::{BufMut, Bytes};
 use protocol::key::{

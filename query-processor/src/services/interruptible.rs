@@ -1,5 +1,5 @@
 //! Makes waits for other nodes interruptible by a cancel or `statement_timeout`. Without a quorum
-//! they would last many seconds.
+//! these waits would last many seconds.
 //!
 //! | wait | an interrupt ends it with |
 //! | --- | --- |

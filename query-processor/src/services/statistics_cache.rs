@@ -5,7 +5,8 @@
 //!                   index 2:  relation OID (4)  →  stamp (8)
 //! ```
 //!
-//! Every [`AGE`] the node compares the stamps and evicts what another node has analyzed since. The
+//! A *stamp* identifies the ANALYZE that produced the statistics. Every [`AGE`] the node compares
+//! the cached stamps with the stored ones, and evicts what another node has analyzed since. The
 //! *epoch* counts such changes and invalidates cached plans.
 
 use std::sync::Arc;

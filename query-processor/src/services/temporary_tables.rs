@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Temporary tables are stored like others, but the shared catalog does not list them. A node
-//! reserves a range of ids before it creates its first one. Sessions end with their node, so all
-//! rows in the range of an earlier incarnation are garbage.
+//! reserves a range of ids before it creates its first temporary table. Sessions end with their
+//! node, so all rows in a range that the node reserved before its last restart (in an earlier
+//! *incarnation*) are garbage.
 
 use std::ops::Range;
 

@@ -2,16 +2,16 @@
 //!
 //! The statement takes the cluster-wide table lock, and refreshes the transaction's snapshot if it
 //! had to wait. An optimistic transaction skips that lock for modes below SHARE UPDATE EXCLUSIVE.
-//! Optimistic writers take no table locks, so from SHARE upwards the tables are also leased:
-//! [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where the second of two
-//! conflicting transactions fails.
+//! Optimistic writers take no table locks, so from SHARE upwards the statement also takes a DDL
+//! lease on the tables: [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where
+//! the second of two conflicting transactions fails.
 //!
-//! | mode | at COMMIT |
+//! | mode | COMMIT fails if, since the snapshot, another transaction has committed |
 //! | --- | --- |
-//! | ACCESS SHARE, ROW SHARE | as a reader: no ACCESS EXCLUSIVE, if the transaction writes |
-//! | ROW EXCLUSIVE | as a writer: no other definition of the table |
-//! | SHARE UPDATE EXCLUSIVE | no other definition of the table |
-//! | SHARE and above | no writer, no other definition |
+//! | ACCESS SHARE, ROW SHARE | with an ACCESS EXCLUSIVE lock on the table; checked only if this transaction writes |
+//! | ROW EXCLUSIVE | a change of the table's definition (the same check as for any writer) |
+//! | SHARE UPDATE EXCLUSIVE | a change of the table's definition |
+//! | SHARE and above | a write to the table, or a change of its definition |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

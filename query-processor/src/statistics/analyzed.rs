@@ -1,4 +1,5 @@
-//! The planner statistics of one relation and their stored form.
+//! The planner statistics of one relation and their stored form. Sizes are in bytes, and the
+//! *stamp* identifies the ANALYZE that produced the statistics.
 //!
 //! ```text
 //! format (1) │ stamp (8) │ times and counts of ANALYZE (32) │ columns │ extended statistics

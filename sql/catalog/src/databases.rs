@@ -1,9 +1,12 @@
 //! The databases of a cluster: their shared objects, and the keys of each database's descriptors.
 //!
 //! ```text
-//!  descriptors ‖ 1 ‖ oid              roles and databases, which belong to the cluster, and all of `postgres`
-//!  descriptors ‖ 2 ‖ database ‖ oid   all of another database; its names likewise
+//!  descriptors ‖ 1 ‖ oid              roles, databases, and all objects of database `postgres`
+//!  descriptors ‖ 2 ‖ database ‖ oid   the objects of any other database
 //! ```
+//!
+//! Roles and databases belong to the whole cluster. The keys of object names are divided by
+//! database in the same way.
 //!
 //! OIDs are unique in the cluster, so the keys of a table's rows do not contain its database. Only
 //! the initial schemas have the same OIDs in every database.

@@ -3,9 +3,9 @@
 //!
 //! Every privilege check then works unchanged, also inside functions and views.
 //!
-//! | since the timestamp, the object was | access |
+//! | since the timestamp, the object was | who has access |
 //! | --- | --- |
-//! | kept | as it is now |
+//! | kept | the roles that have access now |
 //! | dropped | its owner only: a REVOKE may have preceded the DROP |
 //! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: the current grants are for another definition |
 //! | given other policies | only roles that are exempt from row security |

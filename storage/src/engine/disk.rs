@@ -143,7 +143,9 @@ impl DiskEngine {
             let tree = database
                 .keyspace("versions", || {
                     KeyspaceCreateOptions::default()
-                        .max_memtable_size(u64::MAX) // See `begin_memtable_when_full`.
+                        // Disable fjall's own size limit: `begin_memtable_when_full` seals full
+                        // memtables instead.
+                        .max_memtable_size(u64::MAX)
                         .index_block_partitioning_policy(PartitioningPolicy::new(IS_PARTITIONED))
                         .filter_block_partitioning_policy(PartitioningPolicy::new(IS_PARTITIONED))
                         .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))

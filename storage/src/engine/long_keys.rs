@@ -1,7 +1,7 @@
-//! Keys that are too long for fjall, which takes at most 65,535 bytes.
+//! Stores keys that are too long for fjall, the key-value engine, which takes at most 65,535 bytes.
 //!
 //! They occur in `History`, where escaping can double a key, and in journal entries written by
-//! releases without a key limit. Storage must apply every entry, so each space has an overflow
+//! releases without a key limit. Storage must apply every entry, so each key space has an overflow
 //! area:
 //!
 //! ```text

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 /// The concurrency modes of a run's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Concurrency {
-    /// The server's default.
+    /// Every session uses optimistic concurrency control, the server's default.
     Optimistic,
     Locking,
     /// Every other session of each workload is in locking mode.

@@ -14,10 +14,10 @@ pub enum Layout {
     One,
     /// Three nodes in three zones of one region.
     Three,
-    /// Two regions with a node each, and a witness in a third, 30 ms from each other.
+    /// Two regions with a full node each, and a witness in a third. The regions are 30 ms apart.
     Regions,
-    /// A gateway with two storage nodes of half the rows each in one zone, and full nodes in two
-    /// others.
+    /// Five nodes in three zones. Two zones have a full node each. The third has a gateway node and
+    /// two storage nodes, each of which stores half of the rows.
     Shares,
 }
 

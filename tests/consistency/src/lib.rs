@@ -7,14 +7,14 @@
 //!     │          └── cut, stall, responses lost
 //!     │                            quorate ◀── proxies ──▶ quorate: partitioned, one-way, slow
 //!     ▼
-//!  one log ──▶ checkers: isolation, durability, invariants and floors
+//!  one log ──▶ checkers: isolation, durability, invariants and minimum coverage
 //! ```
 //!
 //! All clients share one process and one clock, so the order of events in the log is real time. A
 //! transaction is logged before its first byte is sent, and again when its outcome is known.
 //! *Failed* means that it certainly had no effect: an error before COMMIT was sent, or an SQLSTATE
-//! other than those for an unknown outcome. A failed transaction whose writes are seen later is a
-//! finding.
+//! other than those for an unknown outcome. A failed transaction whose writes are seen later is
+//! reported as an anomaly.
 //!
 //! A workload's *minimum coverage*, called its *floors* in the code, is the required number of
 //! commits, conflicts and dependencies. A run with fewer is invalid, because it could have missed
@@ -36,8 +36,8 @@
 //! | [`concurrency`] | which sessions are optimistic and which lock |
 //! | [`session`] | one client's connection, and the outcomes of its transactions |
 //! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its checker |
-//! | [`workload`], [`mod@run`] | concurrent workloads under one nemesis |
-//! | [`progress`] | when a run ends: after a time, or on counts |
+//! | [`workload`], [`mod@run`] | concurrent workloads under one kind of fault |
+//! | [`progress`] | when a run ends: after a time, or once required counts are reached |
 //! | [`stale_reads`] | the negative control: stale reads that the checkers must find |
 //! | [`gauges`] | resource use and its limits |
 //! | [`timeline`], [`verdict`] | client latencies and errors; the result of a run |

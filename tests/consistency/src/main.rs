@@ -15,8 +15,8 @@ use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, scenarios};
 #[derive(Parser)]
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
 struct Arguments {
-    /// Run the failure scenarios: bank and append on three nodes, 20 s under each long-lasting
-    /// fault.
+    /// Run the failure scenarios, which check the cluster's reaction to long-lasting faults. By
+    /// default, the bank and append workloads run on three nodes, for 20 s per kind of fault.
     #[arg(long, conflicts_with = "nodes")]
     bad_days: bool,
     /// Run the failure scenarios behind loopback proxies even if network namespaces are available.
@@ -28,7 +28,7 @@ struct Arguments {
     /// Faults to inject; by default all that the layout supports.
     #[arg(long, value_delimiter = ',')]
     nemeses: Vec<Nemesis>,
-    /// Cluster layouts to test, concurrently.
+    /// Cluster layouts to test. The layouts are tested concurrently.
     #[arg(long, value_delimiter = ',', default_value = "three,regions")]
     #[arg(default_value_if("bad_days", "true", "three"))]
     layouts: Vec<Layout>,
@@ -38,7 +38,7 @@ struct Arguments {
     /// Run each workload separately instead of all at once.
     #[arg(long)]
     apart: bool,
-    /// Duration of each run.
+    /// Duration of each test run, in seconds.
     #[arg(long, default_value_t = 60, default_value_if("bad_days", "true", "20"))]
     seconds: u64,
     /// Clients per workload.
@@ -47,19 +47,22 @@ struct Arguments {
     /// Extra seconds between faults.
     #[arg(long, default_value_t = 0)]
     pause: u64,
-    /// Number of switchovers; their run lasts until all are made.
+    /// Number of switchovers that the `switchover` fault makes. Its test run lasts until all are
+    /// made.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     switchovers: u64,
-    /// Seed for the driver's choices; fault timing still depends on the machine.
+    /// Seed for the test's random choices. The timing of faults still depends on the machine.
     #[arg(long)]
     seed: Option<u64>,
-    /// Use these running nodes, which must trust role `admin`; no process faults are injected.
+    /// Test these running nodes instead of starting a cluster. They must accept role `admin`
+    /// without a password. No process faults are injected.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<SocketAddr>,
     /// Output directory for the report and for the artifacts of failed runs.
     #[arg(long, default_value = "target/blackbox")]
     folder: PathBuf,
-    /// Also keep the histories of valid runs, in Elle's format.
+    /// Also keep the transaction histories of runs that pass, in the format of Jepsen's Elle
+    /// checker.
     #[arg(long)]
     histories: bool,
 }

@@ -21,13 +21,13 @@ const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
 pub enum Nemesis {
     /// No faults.
     None,
-    /// `kill -9` and restart.
+    /// A node is killed with `kill -9` and restarted.
     Kill,
-    /// A partial write, followed by a crash.
+    /// A node crashes after a partial write to disk.
     Torn,
-    /// SIGTERM and restart.
+    /// A node is stopped with SIGTERM and restarted.
     Terminate,
-    /// SIGSTOP for up to two seconds.
+    /// A node is paused with SIGSTOP for up to two seconds.
     Pause,
     /// Query processors are replaced every second.
     Recycle,
@@ -39,9 +39,9 @@ pub enum Nemesis {
     Rolling,
     /// Live and dead nodes are decommissioned and replaced.
     Members,
-    /// Connections are reset, half of them after their responses were delayed.
+    /// Client connections are reset, half of them after their responses were delayed.
     Cut,
-    /// Requests or responses are delayed.
+    /// Requests or responses on client connections are delayed.
     Stall,
     /// Statements are cancelled at random.
     Cancel,
@@ -65,25 +65,27 @@ pub enum Nemesis {
     FullDisk,
     /// Many kinds of faults in turn.
     Mixed,
-    /// Nodes have unequal clock bounds, and each clock jumps within its own.
+    /// Nodes have unequal `--max-clock-offset` bounds, and each node's clock jumps within its own.
     ClockBounds,
-    /// The link between two leaders is cut until writes have resumed.
+    /// The network link between two nodes that each lead a journal is cut until writes have
+    /// resumed.
     Link,
-    /// The link between two leaders is cut in one direction.
+    /// The network link between two nodes that each lead a journal is cut in one direction.
     OneWayLink,
-    /// Unequal clock bounds throughout; cut links, kills and long pauses in turn.
+    /// Cut links, clock jumps, kills and long pauses in turn, on nodes with unequal
+    /// `--max-clock-offset` bounds.
     MixedLinks,
     /// A primary and its standby swap roles, behind `quorate endpoint`.
     Switchover,
-    /// A node comes back with an earlier copy of its directory.
+    /// A node restarts with an older copy of its data directory.
     OldData,
     /// A node of another cluster takes a member's address and tries to join.
     Stranger,
-    /// A node comes back with an empty directory, and is replaced.
+    /// A node restarts with an empty data directory, and is replaced.
     WipedDisk,
     /// A node's certificate expires.
     Expired,
-    /// SIGSTOP for six seconds or more.
+    /// A node is paused with SIGSTOP for six seconds or more.
     LongPause,
     /// Nine of ten packets from and to one node are lost.
     HeavyLoss,
@@ -93,7 +95,7 @@ pub enum Nemesis {
     ClockDrift,
     /// A node's clock jumps by an hour.
     ClockJump,
-    /// More nodes join than journals have voters, and leave again.
+    /// Nodes join until the cluster has more nodes than a journal has voters, and then leave again.
     Surplus,
     /// All nodes but one are killed, and come back.
     NoQuorum,

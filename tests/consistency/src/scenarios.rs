@@ -8,7 +8,7 @@
 //!
 //! A fault is repaired only after the survivors have committed during it, so a cluster cannot pass
 //! by waiting. The first fault, and every second one after it, hits the node that leads the most
-//! journals. The workloads run throughout and are checked as under any nemesis.
+//! journals. The workloads run throughout and are checked as under any other fault.
 
 mod clocks;
 mod identity;

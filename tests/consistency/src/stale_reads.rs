@@ -8,7 +8,7 @@
 //!
 //! | condition | arrangement |
 //! | --- | --- |
-//! | the reader trusts its wall clock | it has `--max-clock-offset`, and lags too little to distrust its clock or exit |
+//! | the reader trusts its wall clock | it runs with `--max-clock-offset`, and its clock lags too little for it to distrust the clock or exit |
 //! | the commit waits on another clock | of two nodes only the first votes, so the reader never leads |
 //! | the reader's session did not commit the write | the writer is connected to the first node |
 //! | the read begins within the lag | it is sent as soon as the write is acknowledged |

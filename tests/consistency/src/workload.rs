@@ -18,21 +18,22 @@ use crate::unique::{self, Unique};
 /// A workload: a kind of client transaction, together with the checker for its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
-    /// List-append under snapshot isolation.
+    /// Appends to lists and reads them, under snapshot isolation.
     Append,
-    /// List-append under SERIALIZABLE, checked for strict serializability.
+    /// Appends to lists and reads them under SERIALIZABLE; checked for strict serializability.
     AppendSerializable,
     Register,
     Bank,
     Unique,
     Index,
-    /// Adds a column, copies into it and drops the old one in one transaction, under writers.
+    /// Adds a column, copies an old column into it and drops the old one, in one transaction, while
+    /// other clients write to the table.
     CopyColumn,
-    /// Replaces a table by a copy in one transaction, under writers.
+    /// Replaces a table by a copy in one transaction, while other clients write to it.
     SwapTable,
-    /// Changes a column's type online, under writers.
+    /// Changes a column's type online, while other clients write to the table.
     AlterType,
-    /// Builds, rolls back and rebuilds indexes, under writers.
+    /// Builds, rolls back and rebuilds indexes, while other clients write to the table.
     BuildIndex,
     Advisory,
     Sequence,

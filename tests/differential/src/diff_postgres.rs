@@ -30,31 +30,33 @@ const TOLERANCE_PERCENT: f64 = 0.01;
 
 #[derive(Args)]
 pub struct Options {
-    /// Only these areas, or files as `area/file`; for interleavings, these topics.
+    /// Run only these areas (folders of tests/differential/corpus), or single files given as
+    /// `area/file`. With --interleavings, run only these topics, such as `foreign-keys`.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Compare with the stored answers instead of a running PostgreSQL.
+    /// Compare with PostgreSQL's stored answers (tests/differential/answers) instead of a running
+    /// PostgreSQL.
     #[arg(long, conflicts_with_all = ["postgres", "random", "random_changes"])]
     stored: bool,
     /// Store PostgreSQL's current answers, without running Quorate.
     #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "random", "random_changes"])]
     update_answers: bool,
-    /// A running PostgreSQL 16, as `postgresql://user@host:port/database`; otherwise one is
-    /// installed and started.
+    /// The URL of a running PostgreSQL 16, as `postgresql://user@host:port/database`. Without this
+    /// option, one is installed and started.
     #[arg(long)]
     postgres: Option<String>,
-    /// A running Quorate; otherwise one is started.
+    /// Test this running Quorate server instead of starting one.
     #[arg(long)]
     quorate: Option<String>,
-    /// The quorate program; otherwise it is built.
+    /// The `quorate` binary to test. Without this option, it is built.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
     #[command(flatten)]
     tiny: tiny_thresholds::Options,
-    /// One JSON document instead of text.
+    /// Print the report as one JSON document instead of text.
     #[arg(long)]
     json: bool,
-    /// Show the listed differences too.
+    /// Also show the known differences, which tests/differential/known.toml lists.
     #[arg(long)]
     listed: bool,
     /// Update rates.toml with each area's pass rate if it has risen or the area is new.

@@ -31,8 +31,8 @@ use clap::Parser;
 enum Command {
     /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences.
     DiffPostgres(diff_postgres::Options),
-    /// Run generated queries under their normal plans and their reference plans, and report the
-    /// differences.
+    /// Run generated queries with their optimized plans and with unoptimized reference plans, and
+    /// report the differences in the results.
     ReferencePlan(reference_plan::Options),
 }
 

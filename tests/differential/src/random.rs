@@ -34,32 +34,36 @@ const INTERNAL_ERROR: &str = "XX000";
 #[derive(Args)]
 #[group(id = "random_options")]
 pub struct Options {
-    /// Random schemas, rows and queries in place of the corpus.
+    /// Run random queries on random schemas and rows, instead of the corpus of SQL files.
     #[arg(long)]
     pub random: bool,
-    /// Random DDL and DML in place of the corpus, comparing table contents after each step.
+    /// Run random DDL and DML instead of the corpus of SQL files, and compare the table contents
+    /// after each step.
     #[arg(long, conflicts_with = "random")]
     pub random_changes: bool,
-    /// Random schedules of concurrent sessions in place of the corpus.
+    /// Run randomly interleaved statements of concurrent sessions, instead of the corpus of SQL
+    /// files.
     #[arg(long, value_name = "MODE", conflicts_with_all = ["random", "random_changes", "stored", "update_answers"])]
     pub interleavings: Option<interleavings::Mode>,
-    /// Print a short script for each difference in random changes or interleavings.
+    /// With --random-changes or --interleavings: print a short script that reproduces each
+    /// difference.
     #[arg(long)]
     shrink: bool,
-    /// How long random queries run.
+    /// How long to run random queries, in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// The seed of the first round; the next rounds have the following numbers. Otherwise it is
+    /// The seed of the first round of random statements; each later round adds one. The default is
     /// taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
     /// Stop after this many rounds.
     #[arg(long, default_value_t = u64::MAX)]
     rounds: u64,
-    /// Random rounds that run at the same time, or Quorate servers that share the corpus.
+    /// The number of random rounds that run at the same time. For the corpus of SQL files, the
+    /// number of Quorate servers among which the files are divided.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub jobs: u32,
-    /// Stop after this many findings.
+    /// Stop after finding this many failures.
     #[arg(long, default_value_t = 20)]
     findings: usize,
 }

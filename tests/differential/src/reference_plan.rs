@@ -47,22 +47,24 @@ const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]
 pub struct Options {
-    /// The seed of the first round; the next rounds have the following numbers.
+    /// The seed of the first round of generated queries; each later round adds one.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Stop after this many rounds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
-    /// Stop after the round that reaches this many findings.
+    /// Stop at the end of the round in which this many differences have been found in total.
     #[arg(long, default_value_t = 20)]
     findings: u64,
-    /// The quorate program; otherwise it is built.
+    /// The `quorate` binary to test. Without this option, it is built.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
-    /// Run the normal plans on this other program, which need not have reference plans.
+    /// Run the optimized plans on this other `quorate` binary, which need not support
+    /// `quorate.reference_plan`.
     #[arg(long)]
     normal_program: Option<PathBuf>,
-    /// Start Quorate with tiny thresholds for spilling, batches and caches, drawn from this seed.
+    /// Start Quorate with very small thresholds for spilling, batches and caches, so that small
+    /// inputs take the code paths for large data. The thresholds are derived from this seed.
     #[arg(long, value_name = "SEED")]
     tiny_thresholds: Option<NonZeroU64>,
     /// Print the queries that fail under the reference plan.

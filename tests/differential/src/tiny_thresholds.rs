@@ -7,7 +7,8 @@ use clap::Args;
 #[derive(Args)]
 #[group(id = "tiny_options")]
 pub struct Options {
-    /// Start Quorate with tiny thresholds for spilling, batches and caches, drawn from this seed.
+    /// Start Quorate with very small thresholds for spilling, batches and caches, so that small
+    /// inputs take the code paths for large data. The thresholds are derived from this seed.
     #[arg(long, value_name = "SEED", conflicts_with_all = ["quorate", "update_answers", "record"])]
     tiny_thresholds: Option<NonZeroU64>,
 }

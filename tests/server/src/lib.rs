@@ -20,7 +20,7 @@
 //! | [`command`] | other subcommands of the program, run against a node |
 //! | [`endpoint`] | a `quorate endpoint` process |
 //! | [`pgbench`] | pgbench through restarts, and a check that its commits are stored |
-//! | [`upgrades`] | other binaries, detached nodes, and a load that reconnects |
+//! | [`upgrades`] | for upgrade tests: other binaries, nodes that `quorate` itself starts, and clients that reconnect |
 //! | [`rollback`] | disk snapshots of a running node, and rollbacks to them |
 //! | [`setup`] | external programs and root privileges |
 //! | [`wait`] | polling with a deadline |

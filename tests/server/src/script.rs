@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Without `=>` the step must succeed. `40001|23505` allows one or the other. A step that does not
-//! end within the limit is reported as blocked: no statement of an optimistic database waits for
-//! another transaction. After a failed `commit` the transaction is over, as in PostgreSQL.
+//! end within the time limit is reported as blocked: no statement of an optimistic database waits
+//! for another transaction. After a failed `commit` the transaction is over, as in PostgreSQL.
 
 use std::time::Duration;
 

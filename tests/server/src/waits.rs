@@ -10,9 +10,9 @@
 //! 2 ...                                   => 1 row
 //! ```
 //!
-//! `waits` holds once `pg_blocking_pids` names a blocker, and `...` takes the result of the step
-//! that waited. Each case has a schema of its own, with a table `t (id, n)` of the rows (1, 10) and
-//! (2, 20).
+//! The expected result `waits` is met once `pg_blocking_pids` names a blocker, and `...` collects
+//! the result of the session's waiting step. Each case has a schema of its own, with a table
+//! `t (id, n)` of the rows (1, 10) and (2, 20).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -36,8 +36,8 @@ pub struct CheckOptions {
     /// Do not show progress.
     #[arg(short, long)]
     quiet: bool,
-    /// Longest time to pin one snapshot. A table that takes longer is checked by lookups, which is
-    /// slower.
+    /// Longest time to keep one snapshot open. A table that takes longer is checked across several
+    /// snapshots by looking up every entry, which is slower.
     #[arg(long, default_value = "1h", value_parser = parse_duration, value_name = "TIME")]
     snapshot_age: Duration,
     /// First recreate schemas and roles that are gone but still referenced, as lost_schema_OID and

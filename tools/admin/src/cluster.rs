@@ -39,8 +39,8 @@ pub struct Target {
 /// The subcommands of `quorate node` that change something.
 #[derive(Debug, Subcommand)]
 pub enum NodeChange {
-    /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across
-    /// restarts.
+    /// Move a node's Raft leaderships and SQL sessions to other nodes. It stays a member, and stays
+    /// drained across restarts.
     Drain {
         /// Node id.
         #[arg(value_name = "NODE")]

@@ -22,7 +22,7 @@ use crate::restore::open_engine;
 
 #[derive(Debug, Args)]
 pub struct DetachOptions {
-    /// The copy. Its node must be stopped.
+    /// The copied data directory. Its node must be stopped.
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
     /// Proceed even if the directory looks like the original.

@@ -65,7 +65,8 @@ pub enum ReplicationCommand {
         #[command(flatten)]
         common: CommonOptions,
     },
-    /// Replace the rows of this diverged standby or fenced primary with the primary's.
+    /// Replace this cluster's rows with the primary's. For a standby that has diverged, or a former
+    /// primary that is fenced (refuses writes).
     Rejoin {
         /// Confirm that commits which only this cluster has are lost.
         #[arg(long, required_unless_present = "dry_run")]

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct SafeToStopOptions {
     #[command(flatten)]
     node: LocalNode,
-    /// Wait up to this long for the other voters.
+    /// Wait up to this long for the other voters to have a quorum without this node.
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     wait: Option<Duration>,
 }

@@ -32,7 +32,7 @@ const CAUGHT_UP: Limits = Limits { lag: Duration::from_secs(5), transaction_age:
 pub struct CreateOptions {
     #[command(flatten)]
     pub deployment: Deployment,
-    /// The binary that green runs.
+    /// The binary for green, the new standby cluster.
     #[arg(long, value_name = "FILE")]
     binary: PathBuf,
     /// Number of green's nodes [default: as many as blue has].

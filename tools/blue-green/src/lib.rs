@@ -37,7 +37,7 @@ const DEFAULT_BLUE: &str = "quorate-data";
 pub enum BlueGreenCommand {
     /// Start green: a standby of blue that runs another binary.
     Create(Box<create::CreateOptions>),
-    /// Show both clusters, and the guardrails that would refuse the next switch.
+    /// Show both clusters, and the safety checks that would refuse the next switch.
     Status {
         #[command(flatten)]
         deployment: Deployment,
@@ -86,7 +86,7 @@ pub struct SwitchOptions {
     /// Cancel the switch after this long; the primary then accepts writes again.
     #[arg(long, default_value = "60s", value_parser = parse_duration, value_name = "TIME")]
     timeout: Duration,
-    /// Check the guardrails, but change nothing.
+    /// Run the safety checks, but change nothing.
     #[arg(long)]
     dry_run: bool,
 }

@@ -4,10 +4,10 @@
 //! | --- | --- |
 //! | `GET mode` | says whether a password is needed |
 //! | `POST session`, `DELETE session` | signs in and out |
-//! | `GET cluster` | each node's status, and the history |
+//! | `GET cluster` | returns each node's status, and the history of its samples |
 //! | `GET views/NAME` | runs one of [`views`] |
 //! | `POST signal` | cancels or terminates an SQL session |
-//! | `POST sql`, `DELETE sql` | runs and cancels the editor's text |
+//! | `POST sql`, `DELETE sql` | runs and cancels the SQL from the editor |
 //! | `POST demo` | injects a fault |
 //!
 //! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`.

@@ -2,9 +2,10 @@
 //!
 //! A node's role and readiness are taken only from its own document. What it says about other nodes
 //! serves to discover them. A node is *usable* if it answered the last poll, is ready, is in the
-//! highest epoch ever seen, and its cluster was not removed.
+//! highest epoch ever seen (each switchover or failover starts a new one), and its cluster was not
+//! removed.
 //!
-//! | service | usable nodes |
+//! | service | is routed to the usable nodes |
 //! | --- | --- |
 //! | writer | of the primary, unless one of them reports a switchover |
 //! | reader | with a reader address, or of a standby; if there are none, those of the primary |

@@ -15,7 +15,7 @@
 //! | [`machine`], [`progress`] | the decisions, without I/O, and their durable state |
 //! | [`runner`] | the loop that observes, saves and acts |
 //! | [`agent`] | observes, stops and starts one node |
-//! | [`options`] | which start options green takes from blue, and which must agree |
+//! | [`options`] | in a blue/green upgrade, which start options the new cluster takes from the old one, and which must agree |
 //!
 //! The state is saved before each action, and every action can be repeated. If the command is
 //! killed after it has stopped node 2, the next run finds the stage `restart` in the state file and

@@ -7,11 +7,13 @@
 //!    └───────────┴──────────┴──────────┴──────────┴─────────┴──▶ rolling back ──▶ rolled back
 //! ```
 //!
-//! - A ring begins only when every cluster of the rings before it is done.
+//! - A *ring* is a group of clusters, such as test or production. Its upgrade begins only when
+//!   every cluster of the rings before it is done.
 //! - One node of one cluster is restarted at a time, and only while all other nodes are healthy.
 //! - A node is drained only within a maintenance window. A rollback does not wait for one.
-//! - The cluster version is held before the second node is upgraded, and finalized only after the
-//!   last ring.
+//! - Automatic finalization of the cluster version is turned off before the second node is
+//!   upgraded. The version is finalized only after the last ring.
+//! - While a cluster is *baking*, all of its nodes are upgraded and the rollout watches its health.
 
 mod rollback;
 #[cfg(test)]

@@ -3,16 +3,17 @@
 //!
 //! Upholds: L1
 //!
-//! Reads are fresh if no node's `earliest` exceeds a `latest` that another node reads afterwards.
-//! That needs agreement, not true time. Each node runs a clock on its hardware counter, and cluster
-//! time is the median of the voters' clocks: `earliest` is a time that a majority has certainly
-//! reached, `latest` one that a majority has certainly not passed. Two majorities share a node, so
-//! the bounds of any two nodes agree, whatever their wall clocks say.
+//! A clock reading is a pair of bounds, `earliest` and `latest`. Reads see every acknowledged
+//! commit if no node's `earliest` exceeds a `latest` that another node reads afterwards. That needs
+//! agreement, not true time. Each node runs a clock on its hardware counter, and cluster time is
+//! the median of the voters' clocks: `earliest` is a time that a majority has certainly reached,
+//! `latest` one that a majority has certainly not passed. Two majorities share a node, so the
+//! bounds of any two nodes agree, whatever their wall clocks say.
 //!
 //! | situation | rule |
 //! | --- | --- |
 //! | a node starts | it takes the time of running nodes; if there are none, that of a majority's wall clocks |
-//! | wall clocks are near | clocks slew towards the median wall clock |
+//! | wall clocks are close to cluster time | clocks slew towards the median wall clock |
 //! | a majority's wall clocks are ahead | clocks step forward |
 //! | a majority's wall clocks are behind | clocks keep counting; SQL subtracts the difference |
 //! | some node has a trusted wall clock | it uses that, and the others follow it |
@@ -20,8 +21,8 @@
 //!
 //! Example of a step: a laptop with three nodes wakes an hour later. Node 1 notices first and
 //! raises its `latest`. Its `earliest` stays behind until it has seen every other node's `latest`
-//! rise, so it acknowledges no commit that those would miss. Node 3 is killed meanwhile: the others
-//! wait for [`PEER_EXPIRY`], by when its lease has ended.
+//! rise, so it acknowledges no commit that a snapshot on those nodes would miss. Node 3 is killed
+//! meanwhile: the others wait for [`PEER_EXPIRY`], by which time node 3's bounds have expired.
 
 use std::collections::BTreeMap;
 

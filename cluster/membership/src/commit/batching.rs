@@ -9,8 +9,8 @@
 //! | fewer than [`MIN_CONCURRENCY`] concurrent commits, or the last one was slow | immediately |
 //! | otherwise | when the batch is full, when arrivals stop, or after twice the last commit's latency |
 //!
-//! This is like PostgreSQL's `commit_delay` and `commit_siblings`, with an early end. It affects
-//! only performance.
+//! This is like PostgreSQL's `commit_delay` and `commit_siblings`, except that the delay can end
+//! early. Batching affects only performance.
 
 use std::sync::Arc;
 use std::time::Duration;

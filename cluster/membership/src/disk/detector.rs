@@ -1,12 +1,16 @@
 //! Classifies a disk's health from samples of its progress. A state machine without I/O.
 //!
+//! Below, the *limit* is two seconds or the minimum election timeout, whichever is longer. The
+//! *peers' wait* is the lower median of the longest recent waits that the other nodes report.
+//!
 //! | health | begins when | ends when |
 //! | --- | --- | --- |
-//! | stalled | one operation has waited for the limit, and four times as long as the peers' longest recent wait; or for five times the limit | it finishes |
-//! | slow | WAL writes of a fifth of the limit or more fill twice the limit in ten seconds, and take four times the peers' longest | that no longer holds |
-//! | full | free space is below the reserve, or the WAL or storage is refused space | there is space |
+//! | stalled | one operation has taken both the limit and four times the peers' wait, or has taken five times the limit | the operation finishes |
+//! | slow | within ten seconds, WAL writes that each take at least a fifth of the limit add up to twice the limit, and they take four times the peers' wait | that no longer holds |
+//! | full | free space is below the reserve, or a write of the WAL or of storage fails for lack of space | there is space |
 //!
-//! Nodes on one overloaded machine or disk all wait, so the comparison makes none of them sick.
+//! Nodes on one overloaded machine or disk all wait, so the comparison with the peers marks none of
+//! them as stalled or slow.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! | read | is sent again |
 //! | --- | --- |
 //! | a few keys | after 50 ms and a round trip, for at most a tenth of the reads |
-//! | all others | when the replica does not answer a probe either, or after 2 s |
+//! | any other read | when the replica also fails to answer a probe (see below), or after 2 s |
 //!
 //! A probe is an empty read at the same timestamp. It distinguishes a replica that is frozen or has
 //! not reached the timestamp from one that is busy with a long scan, which would take as long

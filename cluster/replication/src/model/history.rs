@@ -1,5 +1,6 @@
-//! A simulation of the history check with the features that the switchover model lacks: several
-//! journals, nodes that lag, and an archive as the consumer. The source is rolled back and wiped at
+//! Simulates the check that a commit stream position belongs to the source cluster's history
+//! (`archive::history`). It covers what the switchover model lacks: several journals, nodes that
+//! lag, and an archive as the consumer of the stream. The source is rolled back and wiped at
 //! random, and its clock may go back.
 //!
 //! | property | holds |

@@ -1,11 +1,13 @@
 //! The outgoing connection to one node for one traffic class, and the task that keeps it up.
 //!
-//! A connection is replaced only after its successor has finished the handshake:
+//! A connection is replaced only after its successor has finished the handshake. A *relayed*
+//! connection goes through a third node. A *drained* one is kept for a limited time, so that its
+//! requests and streams can finish.
 //!
 //! | event | successor | old connection |
 //! | --- | --- | --- |
 //! | closed, or first use | direct; relayed if that takes longer than a probe interval | |
-//! | silent although pinged | relayed, else direct | closed: its requests end as unknown |
+//! | pings go unanswered | relayed, else direct | closed: the outcome of its requests is unknown |
 //! | relayed for [`RELAYED_PROBES_MIN`] probe intervals | direct, as soon as that works | drained |
 //! | certificates changed | as for first use | drained |
 //!

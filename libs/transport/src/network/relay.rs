@@ -7,7 +7,8 @@
 //!
 //! The relay copies bytes to the address it knows for the target, which sees an ordinary
 //! connection. Both ends check each other's certificate, so a relay can neither read nor forge
-//! traffic. Both legs are direct: paths have no loops.
+//! traffic. The connections to and from the relay are never relayed themselves, so paths have no
+//! loops.
 
 use std::sync::{Arc, Weak};
 

@@ -2,12 +2,12 @@
 //!
 //! | transaction | FOR UPDATE and FOR SHARE | writes | a row that changed since the snapshot |
 //! | --- | --- | --- | --- |
-//! | optimistic | lock if free; only NOWAIT and SKIP LOCKED use the result | no lock | 40001 at COMMIT |
+//! | optimistic | take the lock if it is free; only NOWAIT and SKIP LOCKED react if it is not | no lock | 40001 at COMMIT |
 //! | locking, REPEATABLE READ or SERIALIZABLE | wait | wait | 40001 at once |
 //! | locking, READ COMMITTED | wait | wait | the statement runs again |
 //!
-//! SKIP LOCKED skips a changed row in the first and the last case: it was locked while the
-//! statement ran.
+//! SKIP LOCKED skips a changed row in an optimistic transaction and under READ COMMITTED, because
+//! the row was locked at some time while the statement ran.
 
 use bytes::Bytes;
 use catalog::Relation;

@@ -6,7 +6,7 @@
 //!
 //! | transaction | may use a superseded definition if |
 //! | --- | --- |
-//! | a historical read | the session's own role has the privilege, even if it is reached through an owner's rights |
+//! | a historical read (`AS OF SYSTEM TIME`) | the session's own role has the privilege, even if the object is reached with its owner's rights |
 //! | any other | no role involved has gained a privilege since the snapshot, so the use was allowed then; otherwise 40001 |
 
 use catalog::privileges::{has_privileges_of, is_superuser};

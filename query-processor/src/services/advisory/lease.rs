@@ -7,14 +7,14 @@
 //! ```
 //!
 //! A fence is a key that never has a row. The commit of a lock holder checks both of its fences, so
-//! a transaction that writes one is either ordered after that commit or makes it fail.
+//! a transaction that writes a fence is either ordered after that commit or makes it fail.
 //!
-//! 1. A lease that has lapsed is never renewed. The node terminates its holders and starts a new
-//!    epoch.
+//! 1. A lease that has lapsed is never renewed. The node terminates the sessions that hold locks
+//!    under it, and starts a new epoch.
 //! 2. The transaction that takes a lock from an expired lease revokes the lease: it deletes the row
 //!    and writes the fence. A holder with a later snapshot finds no row; one with an earlier
 //!    snapshot conflicts on the fence.
-//! 3. A lock that is released while a commit of its session is undecided is released with the
+//! 3. If a lock is released while a commit of its session is undecided, the release also writes the
 //!    session's fence.
 //!
 //! Clocks only decide when a lease may be revoked. Mutual exclusion of commits does not depend on

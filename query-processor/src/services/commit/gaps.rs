@@ -1,5 +1,5 @@
-//! Validates in storage the gap that an exclusion check has read: entries may have been deleted
-//! since, but none may have been added.
+//! Validates in storage a *gap*: the range of index entries that the check of an exclusion
+//! constraint has read. Entries may have been deleted since then, but none may have been added.
 //!
 //! The exclusion check scans down only to the nearest entry below the new range, its *neighbour*,
 //! because a range that begins earlier cannot extend past the neighbour. Once the neighbour is

@@ -1,18 +1,19 @@
 //! Finds a transaction's conflicts in storage, for an interval that the adjudicators can no longer
 //! check.
 //!
-//! An adjudicator refuses a snapshot that is older than its conflict memory, its leadership or the
-//! fence of a large transaction. The snapshot pins all later versions, so storage can answer
-//! instead. If nothing conflicts up to some recent timestamp, the request is submitted again with
-//! that timestamp as its snapshot.
+//! An adjudicator refuses a snapshot that is older than its conflict history, than the start of its
+//! leadership, or than the time when a large transaction was prepared on one of the transaction's
+//! tables. The snapshot pins all later versions, so storage can answer instead. If nothing
+//! conflicts up to some recent timestamp, the request is submitted again with that timestamp as its
+//! snapshot.
 //!
-//! | claim | conflicts with |
+//! | what the transaction wrote, locked or read | conflicts with |
 //! | --- | --- |
-//! | key share | the deletion of the key |
-//! | any other class | a change, even one that was undone: see [`ReadStorage::changed_keys`] |
-//! | a range | different rows at the end |
-//! | a gap, under READ COMMITTED | a new entry: see [`gaps`] |
-//! | all of them; a table's definition | the [`lock_log`], and the locks of large transactions that it names |
+//! | a key, with a key-share lock | the deletion of the key |
+//! | a key, in any other conflict class | a change of the key, even one that was undone: see [`ReadStorage::changed_keys`] |
+//! | a range | rows that differ between the start and the end of the interval |
+//! | a gap that an exclusion constraint checked, under READ COMMITTED | a new index entry: see [`gaps`] |
+//! | any of the above, or a table's definition | the locks of other commits in the [`lock_log`], and those of the large transactions that the log names |
 //!
 //! Upholds: I1
 

@@ -3,8 +3,8 @@
 //! | operation | how the other nodes follow |
 //! | --- | --- |
 //! | `nextval` | Blocks never overlap: reservations conflict on the stored counter. |
-//! | `setval`, `RESTART` | They store a new epoch. A block is valid only in the epoch of its reservation. |
-//! | `last_value` | The node with the newest block reports its position. Otherwise it is that block's end. |
+//! | `setval`, `RESTART` | These commands store a new *epoch*, a random value. A block is valid only in the epoch of its reservation. |
+//! | `last_value` | The node with the newest block reports its position. Without such a report, `last_value` is that block's end. |
 //!
 //! Example: node 2 holds 1..=32 and has used 1. `setval(500)` on node 1 commits a counter and an
 //! epoch. Node 2 sees the epoch at its next `nextval`, drops its block and reserves 501..=532. If

@@ -1,10 +1,14 @@
 //! The keys of a sequence, and which of its writers conflict.
 //!
+//! The last two columns give the conflict class with which each operation writes the key. A
+//! *reservation* takes a block of values for one node. The *epoch* changes with every `setval` and
+//! `RESTART`. The *fence* is a key without a row, which exists only to cause conflicts.
+//!
 //! | key | value | reservation, `setval` | `RESTART`, `DROP` |
 //! | --- | --- | --- | --- |
 //! | counter | [`Counter`] | exclusive | unchecked |
-//! | epoch | random bytes; absent until first set | guarded by the counter | unchecked |
-//! | fence | never has one | read | exclusive |
+//! | epoch | random bytes; absent until first set | unchecked; the counter's check covers it | unchecked |
+//! | fence | none | read | exclusive |
 //!
 //! DDL overwrites the counter without reading it, so earlier reservations (its own transaction's
 //! among them) must not abort it. The fence aborts only the reservation that read the counter

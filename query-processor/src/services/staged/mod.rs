@@ -9,20 +9,21 @@
 //!  5. resolve    move each block's writes to their tables, deleting the block with them
 //! ```
 //!
-//! Every step is an ordinary commit, so journals, storage, backups and standbys know nothing of
-//! this protocol. Any consistent cut of the commit stream has all of a large transaction or none of
-//! it.
+//! A table's *fence* is a reserved id that every commit on the table checks for conflicts. Every
+//! step is an ordinary commit, so journals, storage, backups and standbys know nothing of this
+//! protocol. Any consistent cut of the commit stream has all of a large transaction or none of it.
 //!
 //! # Rules
 //!
-//! 1. A read at τ sees the blocks of the transactions that are published at τ over the tables
-//!    ([`storage`]). Resolving a block therefore changes no result.
-//! 2. Every commit checks the fences of its tables. If it passes, no transaction was prepared on
-//!    them after its snapshot. Otherwise it is revalidated and submitted with a later snapshot.
-//! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless
-//!    that one aborts ([`guard`]).
+//! 1. A read at τ sees the tables overlaid with the blocks of the transactions that are published
+//!    at τ ([`storage`]). Resolving a block therefore changes no result.
+//! 2. Every commit checks the fences of its tables. If the check passes, no large transaction was
+//!    prepared on those tables after its snapshot. Otherwise the commit is revalidated and
+//!    submitted with a later snapshot.
+//! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless the
+//!    prepared transaction aborts ([`guard`]).
 //! 4. A key is written only after a published block that holds it is resolved. The writer resolves
-//!    it, and waits for nobody.
+//!    the block itself, so it waits for nobody.
 //! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
 //!    happens.
 //!

@@ -1,13 +1,14 @@
-//! The rows of a large transaction, and the fences of its tables.
+//! The rows of a large transaction, and the *fences* of its tables: the reserved ids through which
+//! other commits notice it.
 //!
 //! ```text
 //!  staged ‖ 0x0001 ‖ id               its [`State`]
-//!  staged ‖ 0x0101 ‖ id ‖ last key    a block of sorted claims
+//!  staged ‖ 0x0101 ‖ id ‖ last key    a block of writes and locks, sorted by key
 //!  staged ‖ 0x0201 ‖ id               the decision key: locked, never written
 //! ```
 //!
-//! Placement ignores the high byte of an index number, so one adjudicator owns all three and most
-//! steps need no votes.
+//! The mapping of keys to shards ignores the high byte of the index number (the second key part).
+//! So all three kinds of keys are in one shard, and most steps are single-shard commits.
 
 use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, SystemIndex, prefix, prefix_end};

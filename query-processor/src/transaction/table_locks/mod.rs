@@ -1,17 +1,18 @@
-//! Table locks of DDL and LOCK TABLE against optimistic writers: validation at COMMIT for safety,
-//! leases for progress.
+//! Enforces the table locks of DDL and LOCK TABLE against optimistic writers. Validation at COMMIT
+//! makes the locks safe, and DDL leases let the lock holder commit despite steady writes.
 //!
-//! Each relation has two lock ids in the adjudicators' schema memory ([`access`]). A transaction
-//! that commits writes reports the *write id* of the relations it wrote and the *read id* of those
-//! it only read. DDL claims the write id from mode SHARE upwards, and both ids in ACCESS EXCLUSIVE.
-//! Of two overlapping transactions, the second to commit gets 40001.
+//! Each relation has two lock ids, which the adjudicators check for conflicts as they check table
+//! definitions ([`access`]). A transaction that commits writes reports the *write id* of the
+//! relations it wrote and the *read id* of those it only read. DDL claims the write id from mode
+//! SHARE upwards, and both ids in ACCESS EXCLUSIVE. Of two overlapping transactions, the second to
+//! commit gets 40001.
 //!
-//! Under steady writers the second one would always be the migration. So DDL also takes these
-//! steps:
+//! Under steady writers the DDL transaction would always be the second to commit. So DDL also takes
+//! these steps:
 //!
 //! ```text
 //!  1. lease      publish the lock ids in a system row; other transactions wait for it at COMMIT
-//!  2. barrier    commit an empty claim of the ids, which aborts writers that did not see the lease
+//!  2. barrier    claim the ids in a commit without writes; writers that missed the lease abort
 //!  3. advance    move the snapshot to the barrier, which also validated everything read so far
 //! ```
 //!

@@ -2,7 +2,8 @@
 //!
 //! Each column has one expression for the non-recursive term and one for the recursive term. The
 //! latter may use `before`, the column's value in the row of the working table. `*` in the
-//! recursive term omits these columns.
+//! recursive term omits these columns. In the table, `by` stands for the columns of SEARCH ... BY
+//! and `of` for those of CYCLE; `value` and `default` are the marks given by TO and DEFAULT.
 //!
 //! | clause | column | non-recursive term | recursive term |
 //! | --- | --- | --- | --- |

@@ -6,7 +6,7 @@
 //! | variable | meaning | default |
 //! | --- | --- | --- |
 //! | `RECYCLE_COUNT` | replacements under load | 6 |
-//! | `RECYCLE_SECONDS` | least duration; half of it with process isolation | 0 |
+//! | `RECYCLE_SECONDS` | minimum duration in seconds; halved if query processors are child processes | 0 |
 //! | `RECYCLE_CLIENTS` | clients | 12 |
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]

@@ -6,7 +6,7 @@
 //! | [`oracle`] | reads match a simple model; the first committer wins; acknowledged commits are visible | timestamps |
 //! | [`durability`] | acknowledged transactions are in a journal once, and refused ones are not | the journals' contents |
 //! | [`counts`] | no counter increment is lost or doubled | a client-side history |
-//! | [`invariants`] | money is conserved, and a ring stays a ring | one snapshot |
+//! | [`invariants`] | money is conserved, and rows that link to each other still form one ring | one snapshot |
 //! | [`brute`] | as [`isolation`], by trying all orders, to test that checker | a tiny history |
 //!
 //! # The dependency graph

@@ -30,19 +30,21 @@ struct Arguments {
     seeds: u64,
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// A mix of faults: a name from tests/simulation/plans, or a file. By default the seeds cycle
-    /// through the mixes.
+    /// The mix of faults to inject: a name from tests/simulation/plans, or a file. By default,
+    /// consecutive seeds cycle through all mixes.
     #[arg(long)]
     plan: Option<String>,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Runs each seed twice; the traces must be the same.
+    /// Runs each seed twice and requires identical event traces, to check determinism.
     #[arg(long)]
     twice: bool,
-    /// Runs each mutant and prints a table of the checkers that detect it.
+    /// Runs each mutant (a deliberately injected bug) and prints a table of the checkers that
+    /// detect it.
     #[arg(long)]
     mutants: bool,
-    /// Runs one mutant, by its index in that table.
+    /// Runs one mutant (a deliberately injected bug), given by its index in the table that
+    /// --mutants prints.
     #[arg(long)]
     mutant: Option<usize>,
 }

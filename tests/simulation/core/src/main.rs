@@ -28,7 +28,7 @@ struct Arguments {
     first: u64,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Runs each mutant and prints the checkers that detect it.
+    /// Runs each mutant (a deliberately injected bug) and prints the checkers that detect it.
     #[arg(long)]
     mutants: bool,
 }

@@ -1,8 +1,9 @@
-//! A run of several clusters of one node each, which replicate with the production service.
+//! Simulates a primary and its standbys. Each cluster has one node and runs the production
+//! replication service.
 //!
 //! | property | holds |
 //! | --- | --- |
-//! | a cluster that is not seeding has the rows that some primary once had | always |
+//! | a cluster that is not making a full copy of its primary has the rows that some primary once had | always |
 //! | no standby reports a divergence | until a data directory is rolled back |
 //! | a standby has the rows of its primary, or reports an error | once faults stop |
 //! | a standby that had diverged has the rows of its primary | after `rejoin` |
