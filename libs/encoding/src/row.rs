@@ -25,7 +25,7 @@ pub const ROW_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 
 /// Converts an integer to the width of its column. Returns `None` if the value already has the
-/// column's type, and an error for any other mismatch.
+/// column's [`Kind`], and an error for any other mismatch.
 fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     let own = Kind::of(datum);
     if own == kind {

@@ -34,7 +34,8 @@ pub struct Claim(AtomicU64);
 
 impl Claim {
     /// Announces that this node is about to create a cluster. Returns the random number that
-    /// identifies the announcement, which is drawn on the first call.
+    /// identifies the announcement. A new number is used unless an announcement is already in
+    /// effect.
     pub fn make(&self) -> u64 {
         let new = rand::random::<u64>().max(1);
         self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)

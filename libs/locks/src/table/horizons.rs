@@ -39,7 +39,8 @@ impl Horizons {
         if mode.is_weak() { bucket.strong } else { bucket.any }
     }
 
-    /// An upper bound on the commit timestamp of every transaction that has held a lock on any key.
+    /// An upper bound on the commit timestamp of every transaction that has held and released a
+    /// lock on any key.
     pub fn latest(&self) -> Timestamp {
         self.0.iter().map(|bucket| bucket.any).max().unwrap_or_default()
     }

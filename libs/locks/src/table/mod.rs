@@ -215,7 +215,7 @@ impl LockTable {
         if was_waiting.is_some() {
             self.leave_queue(claim.owner, &key);
         } else if lock.waiter(claim.owner).is_some() {
-            // The session is also queued for this key in another mode. Now that it holds a lock on
+            // The session also has another request queued for this key. Now that it holds a lock on
             // the key, it need not wait behind other waiters, so its queued request may be granted.
             self.grant_waiters(key);
         }

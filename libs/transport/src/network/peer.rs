@@ -37,8 +37,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// and commits are slower until the streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
-/// How many pings in a row, sent one `probe_interval` apart, must go unanswered before another path
-/// to the peer is tried.
+/// How many times in a row a connection must be silent for a whole `probe_interval` before another
+/// path to the peer is tried.
 const SILENT_PROBES: u32 = 3;
 /// A relayed connection is used for at least this many times `probe_interval` before the direct
 /// path is tried again, because the direct path may be flapping.
@@ -261,8 +261,9 @@ impl Dialer {
         }
     }
 
-    /// Pings the connection whenever it is idle. Returns once several pings in a row have gone
-    /// unanswered, with the value of the [`Link::activity`] counter at that time.
+    /// While relaying is allowed, pings the connection whenever it is idle. Returns once it has
+    /// been silent for `SILENT_PROBES` probe intervals in a row, with the value of the
+    /// [`Link::activity`] counter at that time.
     async fn until_silent(&self, link: &Link) -> u64 {
         let (mut activity, mut silent) = (link.activity(), 0);
         while silent < SILENT_PROBES {

@@ -158,8 +158,8 @@ fn write_standard(interval: &Interval, out: &mut String) {
         return;
     }
     if (negative && positive) || (has_months && (has_days || has_time)) {
-        // The parts cannot share one sign, so write the year-month, day and time parts each with
-        // its own.
+        // The parts have different signs, or months are combined with days or a time, so write the
+        // year-month, day and time parts each with its own sign.
         out.push(sign(months < 0));
         year_month(out);
         let _ = write!(out, " {}{} ", sign(days < 0), days.unsigned_abs());

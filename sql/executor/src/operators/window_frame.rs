@@ -238,8 +238,8 @@ fn range_edge(
     let key = &*partition.keys.get(row)?;
     let peers = partition.peers(row)?;
     if key.is_null() {
-        // If the current row's ORDER BY key is NULL, its frame ends at the edge of its peer group,
-        // whatever the offset.
+        // If the current row's ORDER BY key is NULL, this bound of its frame is the start or end of
+        // its peer group, whatever the offset.
         return Ok(if is_start { peers.start } else { peers.end });
     }
     let grows = following != partition.descending;

@@ -22,8 +22,8 @@ macro_rules! slice_functions {
     (@text $found:ident) => { part_datum($found)? };
 }
 
-/// Returns an extracted part of a `json` value as text. Fails if the part is a string with an
-/// unpaired surrogate, which `json` input accepts but extraction does not.
+/// Returns the JSON source text of an extracted part of a `json` value. Fails if the part is a
+/// string with an unpaired surrogate, which `json` input accepts but extraction does not.
 fn checked_part(part: &str) -> SqlResult<Datum> {
     if part.starts_with('"') && part.contains("\\u") {
         slices::part_text(part)?;

@@ -51,8 +51,8 @@ pub(crate) fn send(
     Ok(Datum::Bytea(bytes[..].into()))
 }
 
-/// Compares two records by their binary representation, so that only identical ones are equal:
-/// `1.0` differs from `1.00`.
+/// Orders two records so that only identical ones are equal. Fields whose values compare equal are
+/// ordered by their encoded bytes, so `1.0` differs from `1.00`.
 fn compare_images(arguments: &[Datum]) -> SqlResult<Ordering> {
     let [Datum::Record(left), Datum::Record(right)] = arguments else {
         return Err(wrong_kind("record", &arguments[0]));

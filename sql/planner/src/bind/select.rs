@@ -197,10 +197,10 @@ fn add_sort_and_limit(
     if limit.is_none() && offset.is_none() {
         return Ok(postponed.over(input));
     }
-    // Some select-list items are evaluated after the sort. With OFFSET or set-returning calls they
-    // go below the limit, because they must also be evaluated for the rows that OFFSET skips.
-    // Otherwise they go above it, so that the limit stays directly above the sort, which allows a
-    // top-N sort.
+    // Some select-list items are evaluated after the sort. They go below the limit if there is an
+    // OFFSET, because they must also be evaluated for the rows that it skips, or if they include
+    // set-returning calls, which change the number of rows. Otherwise they go above it, so that the
+    // limit stays directly above the sort, which allows a top-N sort.
     let input = if offset.is_some() || postponed.has_sets() {
         std::mem::take(&mut postponed).over(input)
     } else {

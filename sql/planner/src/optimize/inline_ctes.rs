@@ -4,9 +4,10 @@ use crate::expression::Expr;
 use crate::logical::{Bound, BoundCte, Columns, Logical};
 use crate::tree;
 
-/// Inlines the WITH queries that are referenced only once, and drops those that are never
-/// referenced. An inlined or dropped query is replaced by an empty, unnamed entry, so that the ids
-/// of the others do not change.
+/// Inlines the WITH queries that are referenced only once, unless they are MATERIALIZED or
+/// volatile, and drops those that are never referenced. A query that modifies data is always kept.
+/// An inlined or dropped query is replaced by an empty, unnamed entry, so that the ids of the
+/// others do not change.
 pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, facts, .. } = columns;
     if ctes.is_empty() {

@@ -247,7 +247,8 @@ impl<'a> Planner<'a> {
         need: &Need,
     ) -> SqlResult<Physical> {
         // If the input is an inner join, add the filter's conditions to the join's, so that join
-        // planning can use them.
+        // planning can use them. This is skipped for a reference plan, or if a condition is
+        // volatile.
         let mut inner = need.clone().with(&conditions);
         let input = match input {
             Logical::Join(mut join)

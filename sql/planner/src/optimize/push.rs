@@ -235,8 +235,8 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
         terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
     };
     // If a condition above the join rejects the rows in which one side is NULL-extended, that side
-    // need not be nullable: LEFT and RIGHT joins become inner joins, and a FULL join becomes
-    // one-sided.
+    // need not be nullable: LEFT and RIGHT joins become inner joins. A FULL join becomes one-sided,
+    // or inner if this holds for both sides.
     if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(&right, &conditions) {
         kind = if kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
     }

@@ -245,8 +245,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
             node.expressions_mut(&mut |expr| found = found || may_fail(expr));
             found || node.inputs_mut().into_iter().any(may_fail_within)
         }
-        // Do not inspect these nodes. Turning the subquery into a join cannot make them raise new
-        // errors: unless they have LATERAL references, they are computed in full either way.
+        // Unless these nodes have LATERAL references, they are computed in full whether or not the
+        // subquery becomes a join, so the rewrite cannot make them raise new errors.
         Logical::Values { .. }
         | Logical::Function { .. }
         | Logical::Cte { .. }

@@ -184,7 +184,8 @@ impl<'a> Printer<'a> {
         !matches!(self.owner, Owner::Routine(one) if one.standard_body == Some('r'))
     }
 
-    /// Starts a clause of the current query, such as FROM or WHERE, on a new line.
+    /// Starts a clause of the current query, such as FROM or WHERE. The clause goes on a new line,
+    /// except in a function's RETURN body.
     fn clause(&mut self, text: &str) {
         self.line(-QUERY_INDENT, text);
     }

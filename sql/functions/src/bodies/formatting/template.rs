@@ -51,7 +51,7 @@ pub(super) struct NumberTemplate {
     pub zero_end: usize,
     pub anchor: Option<Anchor>,
     /// The number of digit placeholders (`9` or `0`) that precede the sign pattern `S` in the
-    /// template.
+    /// template. Placeholders after the decimal point are not counted.
     pub sign_digits: usize,
     pub unfilled: bool,
     pub point: bool,
