@@ -56,7 +56,8 @@ pub struct Report {
     /// The cumulative latency distribution for plots, as (milliseconds, percentile).
     #[serde(skip)]
     pub curves: BTreeMap<&'static str, Vec<(f64, f64)>>,
-    /// How many times the workload's invariants were checked, during and after the benchmark.
+    /// How many times the workload's invariants were checked before, during and after the
+    /// benchmark.
     pub invariant_checks: u64,
     /// Whether `--verify` was given.
     pub verified: bool,

@@ -16,8 +16,9 @@ pub(crate) enum Role {
     Primary,
     Switching,
     Standby,
-    /// The node's cluster can serve nothing for the pool: it is a standby that is still copying its
-    /// initial rows, its write fence is up, or it reports a role that this client does not know.
+    /// The node's cluster can serve nothing for the pool. It is a standby that is still copying its
+    /// initial rows, it is fenced (a replaced primary or a removed standby), or it reports a role
+    /// that this client does not know.
     Unusable,
 }
 

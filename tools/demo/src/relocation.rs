@@ -48,7 +48,7 @@ pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
 }
 
 /// The running nodes that the shell could move to, with their HTTP addresses, the preferred one
-/// first. `None` if the shell need not move.
+/// first. `None` if the shell need not move, or if no node is running.
 fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     let preferred = nodes.shell_node;
     if !nodes.shell_must_move && nodes.is_running(preferred) {

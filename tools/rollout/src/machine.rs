@@ -134,8 +134,8 @@ impl Rollout {
     /// the indexes of its unfinished clusters.
     ///
     /// If a node is in the middle of its upgrade, its ring is returned instead, so that the node
-    /// returns to service first. That differs from the first unfinished ring only if the policy was
-    /// changed while the rollout was interrupted.
+    /// returns to service first. An earlier ring can be unfinished too, if its clusters or the
+    /// policy changed while the rollout was interrupted.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));
@@ -204,9 +204,9 @@ impl Rollout {
                 None => {}
             }
         }
-        // Continue a cluster whose upgrade has begun even while another cluster is unhealthy, so
-        // that its node returns to service. Start a pending cluster only when all clusters are
-        // healthy.
+        // If a node is in the middle of its upgrade, continue with its cluster even while another
+        // cluster is unhealthy, so that the node returns to service. Start on the next node only
+        // when the ring's upgraded clusters are all healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {

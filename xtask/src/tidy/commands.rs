@@ -28,7 +28,7 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     let mut words = command.split_whitespace().take_while(|word| *word != "--");
     let package = words.next().unwrap_or_default();
     if package.chars().all(char::is_uppercase) {
-        // Skip the check: an upper-case name is a placeholder, not a real test name.
+        // Skip the check: an upper-case name such as `CRATE` is a placeholder, not a real package.
         return Ok(());
     }
     let line = format!("name = \"{package}\"");

@@ -61,8 +61,8 @@ async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64
             Err(error) => return Err(failed("update")(error)),
         }
         if in_block {
-            // Keep a cursor open across statements, so that a recycle of the query processor can
-            // fall between two fetches.
+            // Keep a cursor open across statements while a recycle of the query processor may be
+            // pending. The recycle must not disturb the cursor.
             client
                 .batch_execute(
                     "declare low cursor for select id from counter where id < 2 order by id",

@@ -416,8 +416,8 @@ async fn new_sessions_inherit_no_state() {
             .await
             .expect("set");
             drop(one);
-            // Recycle the query processor once, so that the test covers consecutive sessions both
-            // on one query processor and on different ones.
+            // Wait here until the query processor has been recycled, so that the test covers
+            // consecutive sessions both on one query processor and on different ones.
             if round == 1 {
                 wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
             }

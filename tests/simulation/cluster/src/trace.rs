@@ -50,8 +50,8 @@ impl Trace {
         }
     }
 
-    /// Counts one occurrence of the notable event (coverage point) `name`. Each such event must
-    /// occur at least once when many seeds are simulated.
+    /// Counts one occurrence of the notable event (coverage point) `name`. The `campaign` module
+    /// lists the events that must each occur at least once when many seeds are simulated.
     pub fn mark(&self, name: &'static str) {
         *self.0.lock().marks.entry(name).or_default() += 1;
     }

@@ -50,7 +50,8 @@ const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
 /// An idle cluster must trim its logs within this time.
 const TRIM_TIMEOUT: u64 = 10 * SECOND;
-/// The interval at which the simulator checks that no journal has two leaders in one term.
+/// The interval at which the simulator checks that no journal has two leaders in one term, or too
+/// few voters.
 const LEADER_CHECK: u64 = 10 * MILLI;
 /// The cluster must recover within this time after the last fault.
 const RECOVERY: u64 = 60 * SECOND;

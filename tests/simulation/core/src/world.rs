@@ -75,7 +75,7 @@ pub(crate) enum Event {
         requester: usize,
         at_least: Timestamp,
     },
-    /// The shard's leader sends a closed timestamp to the nodes without being asked.
+    /// The shard's leader sends a closed timestamp to one random node without being asked.
     Push {
         shard: usize,
     },

@@ -69,6 +69,8 @@ impl Drop for Postgres {
     }
 }
 
+/// Compares Quorate's results with PostgreSQL's, and checks that PostgreSQL reads more rows at the
+/// larger size for each query marked `[grows]`. The rows that Quorate reads are not measured here.
 #[test]
 fn growth_query_results_and_rows_read_scaling_match_postgresql() {
     let node = Server::start(Options::default());

@@ -132,9 +132,9 @@ async fn commit_fails_if_its_rows_committed_ahead_were_reclaimed() {
         run(&client, &format!("begin; {first}")).await;
         clients.push(client);
     }
-    // Restart node 1 while node 2, which runs the transactions, is paused. Node 1 then does not
-    // learn that the transactions are still open, so at startup it deletes the rows that they
-    // committed ahead.
+    // Restart `nodes[1]` while `nodes[2]`, which runs the transactions, is paused. The restarted
+    // node then does not learn that the transactions are still open, so at startup it deletes the
+    // rows that they committed ahead.
     run(&connect(&nodes[1]).await, "select count(*) from old").await;
     nodes[1].stop();
     nodes[2].signal(Signal::STOP);

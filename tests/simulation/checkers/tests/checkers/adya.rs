@@ -95,6 +95,8 @@ fn isolation_checker_agrees_with_the_adya_crate_on_random_histories() {
 const DIFFERENT: [(&str, &str); 1] =
     [("bad-garbage-read", "a garbage value has no writer, so Elle and adya add no edge")];
 
+/// The two checkers must agree on every history of the corpus except those in `DIFFERENT`, on which
+/// they must disagree.
 #[test]
 fn isolation_checker_agrees_with_the_adya_crate_on_known_histories() {
     let text = include_str!("../../corpus/corpus.jsonl");
