@@ -94,6 +94,19 @@ impl Context {
         Ok(values)
     }
 
+    /// Counts rows that were handled in place of the plan node at the address `node`: those that
+    /// the node would have returned, and those that its filter would have dropped.
+    pub(crate) fn count_bypassed(&self, node: usize, returned: u64, removed: u64) {
+        if !self.instrumented {
+            return;
+        }
+        self.actuals.borrow_mut().entry(node).or_default().rows += returned;
+        if removed > 0 {
+            let mut reads = self.reads.borrow_mut();
+            reads.entry(node).or_default().removed.fetch_add(removed, Ordering::Relaxed);
+        }
+    }
+
     /// Counts rows that the running node's filter has dropped.
     pub(crate) fn count_removed(&self, rows: usize) {
         if rows > 0

@@ -23,7 +23,7 @@ use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 
 use self::array_sets::ArraySets;
 use crate::context::{Context, internal};
-use crate::inspect::expression_type;
+use crate::inspect::{expression_type, walk};
 use crate::keys::{FastMap, HashKey, KeySet, normalize};
 
 /// The constants of an IN list or array, as a hash set for fast membership tests.
@@ -480,6 +480,23 @@ fn in_list(
     Ok(if unknown { None } else { Some(false) })
 }
 
+/// Hashes the constant IN lists in `expressions`, for [`Scope::with_sets`].
+pub(crate) fn constant_sets<'a>(
+    expressions: impl IntoIterator<Item = &'a Expr>,
+) -> FastMap<usize, Arc<InSet>> {
+    let mut sets = FastMap::default();
+    for expression in expressions {
+        walk(expression, &mut |part| {
+            if let Expr::InList { list, .. } = part
+                && let Some(set) = constant_set(list)
+            {
+                sets.insert(list.as_ptr() as usize, Arc::new(set));
+            }
+        });
+    }
+    sets
+}
+
 fn set_of(list: &Arc<[Expr]>, scope: &Scope<'_>) -> Option<Arc<InSet>> {
     if list.len() < HASHED_LIST_LENGTH.get() {
         return None;
@@ -500,7 +517,7 @@ fn set_of(list: &Arc<[Expr]>, scope: &Scope<'_>) -> Option<Arc<InSet>> {
 }
 
 /// Builds a hash set from a list; `None` unless all items are constants.
-pub(crate) fn constant_set(list: &[Expr]) -> Option<InSet> {
+fn constant_set(list: &[Expr]) -> Option<InSet> {
     let mut set = InSet { keys: KeySet::default(), has_null: false };
     for item in list {
         match item {

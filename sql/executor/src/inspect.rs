@@ -112,3 +112,15 @@ pub fn is_pushable(expression: &Expr) -> bool {
     };
     !planner::walk::is_volatile(expression) && !planner::walk::any(expression, &needs_session)
 }
+
+/// Whether an expression is pushable, and also raises no error for any row.
+pub fn is_infallible(expression: &Expr) -> bool {
+    // `leaks` accepts any computation that reads no column, such as `1 / $1`.
+    let computes_without_columns = |part: &Expr| {
+        !matches!(part, Expr::Constant { .. } | Expr::Parameter { .. } | Expr::ExecParameter { .. })
+            && planner::walk::all_columns(part, &|_| false)
+    };
+    is_pushable(expression)
+        && !planner::walk::leaks(expression)
+        && !planner::walk::any(expression, &computes_without_columns)
+}

@@ -3,14 +3,13 @@
 //! Plans are immutable and shared. A [`Node`] holds only the state of one operator and receives its
 //! plan in every call. Rows are pulled in batches, and a batch is never empty.
 
-use std::sync::Arc;
-
 use planner::expression::Expr;
 use planner::plan::{Operator, Plan};
 use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use crate::context::{Context, internal};
+use crate::memory::Reservation;
 use crate::operators::aggregate::AggregateState;
 use crate::operators::distinct::{DistinctOnState, DistinctState};
 use crate::operators::functions::{FunctionScanState, ProjectSetState};
@@ -22,7 +21,8 @@ use crate::operators::lock_rows::LockRowsState;
 use crate::operators::merge_append::MergeAppendState;
 use crate::operators::merge_join::MergeJoinState;
 use crate::operators::nested_loop::NestedLoopState;
-use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
+use crate::operators::partial_aggregate::PartialGroup;
+use crate::operators::pipeline::{Pipeline, Step};
 use crate::operators::recursive::{BufferScanState, MaterializeState, RecursiveState};
 use crate::operators::scan::ScanState;
 use crate::operators::set_operation::SetOperationState;
@@ -157,10 +157,29 @@ impl Node {
         if !context.instrumented {
             return self.advance(plan, context);
         }
+        let result = self.measured(plan, context, |node| node.advance(plan, context));
+        if let Ok(Some(batch)) = &result {
+            let mut actuals = context.actuals.borrow_mut();
+            actuals.entry(std::ptr::from_ref(plan) as usize).or_default().rows +=
+                batch.len() as u64;
+        }
+        result
+    }
+
+    /// Runs `work` as this node, and measures it if the statement is instrumented.
+    fn measured<T>(
+        &mut self,
+        plan: &Plan,
+        context: &Context,
+        work: impl FnOnce(&mut Node) -> T,
+    ) -> T {
+        if !context.instrumented {
+            return work(self);
+        }
         let address = std::ptr::from_ref(plan) as usize;
         let around = context.running.replace(address);
         let before = context.env().clock_time();
-        let result = self.advance(plan, context);
+        let result = work(self);
         let elapsed = context.env().clock_time() - before;
         context.running.set(around);
         let mut actuals = context.actuals.borrow_mut();
@@ -170,9 +189,6 @@ impl Node {
             entry.startup_microseconds += elapsed;
             entry.loops += 1;
             self.started = true;
-        }
-        if let Ok(Some(batch)) = &result {
-            entry.rows += batch.len() as u64;
         }
         result
     }
@@ -328,23 +344,84 @@ impl Node {
         }
     }
 
-    /// If this node is a scan, lets its helper threads aggregate the rows that they read.
-    pub(crate) fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
-        if let State::Scan(state) = &mut self.state {
-            state.set_partial_program(program);
+    /// Turns the nodes from this one down to their scan into a pipeline, before the first batch.
+    /// [`crate::operators::pipeline::scan_below`] must accept `plan`. The hash tables are built in
+    /// the same order as by [`Node::next`], and their reservations move to `held`.
+    ///
+    /// The caller reads on with [`Node::next_scanned`], or with [`Node::next`] if the result is
+    /// `None`.
+    pub(crate) fn open_pipeline(
+        &mut self,
+        plan: &Plan,
+        held: &mut Vec<Reservation>,
+        context: &Context,
+    ) -> SqlResult<Option<Pipeline>> {
+        context.check_interrupts()?;
+        if matches!(self.state, State::Scan(_)) {
+            return Ok(Some(Pipeline::default()));
+        }
+        let opened =
+            self.measured(plan, context, |node| match (&mut node.state, &plan.operator) {
+                (State::Filter(state), Operator::Filter { input, condition, .. }) => {
+                    let below = state.input().open_pipeline(input, held, context)?;
+                    Ok(below.map(|below| (below, Step::Filter(condition.clone()))))
+                }
+                (State::Project(rows), Operator::Project { input, expressions }) => {
+                    let below = rows.node.open_pipeline(input, held, context)?;
+                    Ok(below.map(|below| (below, Step::Project(expressions.clone()))))
+                }
+                (State::HashJoin(state), Operator::HashJoin(join)) => {
+                    state.open_pipeline(join, held, context)
+                }
+                _ => Err(internal("plan node cannot be part of a pipeline")),
+            })?;
+        Ok(opened.map(|(below, step)| below.then(plan, step)))
+    }
+
+    /// The input whose rows stream through this node, if the node can be part of a pipeline.
+    fn streamed_input<'a>(&mut self, plan: &'a Plan) -> Option<(&mut Node, &'a Plan)> {
+        match (&mut self.state, &plan.operator) {
+            (State::Filter(state), Operator::Filter { input, .. }) => {
+                Some((state.input(), &**input))
+            }
+            (State::Project(rows), Operator::Project { input, .. }) => {
+                Some((&mut rows.node, &**input))
+            }
+            (State::HashJoin(state), Operator::HashJoin(join)) => Some((state.left(), &join.left)),
+            _ => None,
         }
     }
 
-    /// Returns and clears the partially aggregated groups that the helper threads of a parallel
-    /// scan have produced in place of rows.
-    pub(crate) fn partial_groups(&mut self, plan: &Plan, context: &Context) -> Vec<PartialGroup> {
-        let State::Scan(state) = &mut self.state else { return Vec::new() };
-        let (groups, rows) = state.partial_groups();
-        if context.instrumented {
-            let mut actuals = context.actuals.borrow_mut();
-            actuals.entry(std::ptr::from_ref(plan) as usize).or_default().rows += rows as u64;
+    /// The scan whose rows stream through this node, or the node itself if it is a scan.
+    pub(crate) fn streamed_scan(&mut self, plan: &Plan) -> Option<&mut ScanState> {
+        limits::check();
+        if !matches!(self.state, State::Scan(_)) {
+            let (node, input) = self.streamed_input(plan)?;
+            return node.streamed_scan(input);
         }
-        groups
+        let State::Scan(state) = &mut self.state else { return None };
+        Some(&mut **state)
+    }
+
+    /// Reads from the scan below an open pipeline. Returns the partial groups that the scan has
+    /// produced in place of rows, and the batch of scanned rows that follows them.
+    pub(crate) fn next_scanned(
+        &mut self,
+        plan: &Plan,
+        context: &Context,
+    ) -> SqlResult<(Vec<PartialGroup>, Option<Batch>)> {
+        limits::check();
+        if !matches!(self.state, State::Scan(_)) {
+            return self.measured(plan, context, |node| match node.streamed_input(plan) {
+                Some((node, input)) => node.next_scanned(input, context),
+                None => Err(internal("a pipeline does not begin with a scan")),
+            });
+        }
+        let batch = self.next(plan, context)?;
+        let scan = self.streamed_scan(plan);
+        let (groups, rows) = scan.map(ScanState::partial_groups).unwrap_or_default();
+        context.count_bypassed(std::ptr::from_ref(plan) as usize, rows as u64, 0);
+        Ok((groups, batch))
     }
 
     /// Restarts the plan node from its first row. `changed` says that parameters, such as the outer

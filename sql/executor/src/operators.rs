@@ -16,6 +16,7 @@ pub mod nested_loop;
 pub mod paged;
 pub mod parallel_scan;
 pub mod partial_aggregate;
+pub mod pipeline;
 pub mod pushed;
 pub mod recursive;
 pub mod row_set;

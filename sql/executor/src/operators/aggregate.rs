@@ -15,6 +15,7 @@ use types::{Datum, Row, SqlError, SqlResult};
 
 use super::aggregate_call::AggregateCall;
 use super::partial_aggregate::{PartialGroup, PartialProgram};
+use super::pipeline::Pipeline;
 use crate::context::{Context, internal};
 use crate::evaluate::Scope;
 use crate::inspect::expression_type;
@@ -25,8 +26,8 @@ use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
     input: Input,
-    /// The partial aggregation that the helper threads of the input scan may run.
-    partial: Option<Arc<PartialProgram>>,
+    /// Whether the helper threads of a scan below the input may aggregate its rows.
+    is_partial: bool,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
@@ -290,13 +291,26 @@ impl Table {
         self.overflow.get_or_insert_with(|| Partitions::new(self.depth))
     }
 
+    /// Adds a row to its group in every grouping set.
+    fn add_row(
+        &mut self,
+        grouping: &Grouping<'_>,
+        row: &[Datum],
+        context: &Context,
+    ) -> SqlResult<()> {
+        let keys = borrowed_keys(grouping.keys, row, &context.scope())?;
+        (0..grouping.sets.len())
+            .rev()
+            .try_for_each(|set| self.add(grouping, set, &keys, row, context))
+    }
+
     /// Aggregates `row` into the group that has its `keys` in grouping set number `set`.
     fn add(
         &mut self,
         grouping: &Grouping<'_>,
         set: usize,
         keys: &BorrowedKeys<'_>,
-        row: &Row,
+        row: &[Datum],
         context: &Context,
     ) -> SqlResult<()> {
         let in_set = grouping.set(set);
@@ -317,7 +331,7 @@ impl Table {
             return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
-            let mut tagged = row.clone();
+            let mut tagged = row.to_vec();
             tagged.push(Datum::Int4(i32::try_from(set).unwrap_or(i32::MAX)));
             return self.overflow().append(context, hash, &tagged);
         }
@@ -385,7 +399,7 @@ impl AggregateState {
     pub fn new(input: &Plan) -> AggregateState {
         AggregateState {
             input: Input::new(input),
-            partial: None,
+            is_partial: false,
             groups: Vec::new().into_iter(),
             reservation: None,
             work: Vec::new(),
@@ -406,12 +420,10 @@ impl AggregateState {
         if !self.started {
             // Partial aggregation does not preserve the input order, so a sorted aggregation can
             // use it only if it has no grouping keys.
-            self.partial = match node.sorted && !node.sets[0].is_empty() {
-                true => None,
-                false => PartialProgram::of(node, context),
-            };
+            self.is_partial = (!node.sorted || node.sets[0].is_empty())
+                && PartialProgram::is_useful(node, context);
         }
-        if node.sorted && node.sets.len() == 1 && self.partial.is_none() {
+        if node.sorted && node.sets.len() == 1 && !self.is_partial {
             self.started = true;
             return self.next_sorted(node, context);
         }
@@ -444,25 +456,54 @@ impl AggregateState {
                 table.insert(Group::empty(&grouping, set));
             }
         }
-        let scope = context.scope();
-        let input = &mut self.input.node;
-        if let Some(partial) = &self.partial {
-            input.set_partial_program(partial);
+        let mut held = Vec::new();
+        let pipeline = match self.is_partial {
+            true => self.input.node.open_pipeline(&node.input, &mut held, context)?,
+            false => None,
+        };
+        if let Some(pipeline) = pipeline {
+            self.hash_pipeline(&mut table, pipeline, node, context)?;
+        } else {
+            while let Some(rows) = self.input.node.next(&node.input, context)? {
+                for row in rows {
+                    table.add_row(&grouping, &row, context)?;
+                }
+            }
         }
+        drop(held);
+        self.take_table(table, node, context)
+    }
+
+    /// Aggregates the output of a pipeline. Its scan returns partial groups and unprocessed rows in
+    /// the order of a serial scan.
+    fn hash_pipeline(
+        &mut self,
+        table: &mut Table,
+        pipeline: Pipeline,
+        node: &AggregateNode,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let grouping = Grouping::of(node);
+        let program = Arc::new(PartialProgram::new(node, pipeline, context));
+        let input = &mut self.input.node;
+        if let Some(scan) = input.streamed_scan(&node.input) {
+            scan.set_partial_program(&program);
+        }
+        let scope = context.scope();
+        let mut run = program.pipeline().run(&scope, u64::MAX);
         loop {
-            let rows = input.next(&node.input, context)?;
-            for partial in input.partial_groups(&node.input, context) {
+            let (groups, rows) = input.next_scanned(&node.input, context)?;
+            for partial in groups {
                 table.merge(&grouping, partial, context)?;
             }
             let Some(rows) = rows else { break };
             for row in rows {
-                let keys = borrowed_keys(&node.keys, &row, &scope)?;
-                for set in (0..node.sets.len()).rev() {
-                    table.add(&grouping, set, &keys, &row, context)?;
-                }
+                run.push(&row, &mut |row| table.add_row(&grouping, row, context).map(|()| true))?;
             }
         }
-        self.take_table(table, node, context)
+        run.finish();
+        program.pipeline().report(context);
+        Ok(())
     }
 
     fn hash_partition(

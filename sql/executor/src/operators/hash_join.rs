@@ -12,13 +12,14 @@ use planner::plan::{HashJoin, JoinKind};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
-use crate::context::Context;
+use crate::context::{Context, internal};
 use crate::evaluate::{Scope, evaluate_borrowed, is_true};
 use crate::inspect::mark_columns;
 use crate::keys::{BorrowedKeys, borrowed_keys, hash_all, plain_columns, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Batch, Input, Node};
 use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
+use crate::operators::pipeline::{self, Pipeline, ProbeOutput, Step};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
 /// If the right (build) side of a hash join is estimated to have more rows than this, the join
@@ -70,7 +71,7 @@ struct PartitionPair {
 
 /// The hash table of the join's right side. Rows with equal keys form a linked list, in input
 /// order.
-struct Table {
+pub struct Table {
     rows: Vec<BuildRow>,
     /// For each distinct join key, the index in `rows` of the first row with that key.
     chains: HashTable<u32>,
@@ -156,6 +157,18 @@ impl Table {
         };
         self.chains.find(hash, equals).copied()
     }
+
+    /// The rows that match the keys of a left row, in input order.
+    pub fn matches<'a>(
+        &'a self,
+        keys: &BorrowedKeys<'_>,
+    ) -> impl Iterator<Item = &'a Row> + use<'a> {
+        let has_null = keys.iter().any(|value| value.is_null());
+        let first = if has_null { None } else { self.find(hash_of(keys), keys) };
+        let first = first.and_then(|first| self.rows.get(first as usize));
+        std::iter::successors(first, move |entry| self.rows.get(entry.next as usize))
+            .map(|entry| &entry.row)
+    }
 }
 
 /// The join key of a row: either the row with the positions of its key columns, or a separate list
@@ -221,6 +234,37 @@ impl HashJoinState {
         {
             self.right.node.push_key_filter(&join.right, filter);
         }
+    }
+
+    pub fn left(&mut self) -> &mut Node {
+        &mut self.left.node
+    }
+
+    /// Builds the hash table, and returns the pipeline of the left side with the step that probes
+    /// the table. Returns `None` if a join has spilled or has read left rows ahead. The caller then
+    /// continues with [`HashJoinState::next`].
+    pub(crate) fn open_pipeline(
+        &mut self,
+        join: &HashJoin,
+        held: &mut Vec<Reservation>,
+        context: &Context,
+    ) -> SqlResult<Option<(Pipeline, Step)>> {
+        let Some(output) = ProbeOutput::of(join.kind).filter(|_| self.phase == Phase::Build) else {
+            return Ok(None);
+        };
+        self.build(join, context)?;
+        if self.phase != Phase::Probe || !self.buffered.is_empty() {
+            return Ok(None);
+        }
+        let Some(below) = self.left.node.open_pipeline(&join.left, held, context)? else {
+            return Ok(None);
+        };
+        let mut table = self.table.take().ok_or_else(|| internal("a hash table is missing"))?;
+        // The reservation stays with the statement's thread, so that its release does not depend on
+        // when the helper threads end.
+        held.push(std::mem::replace(&mut table.reservation, Reservation::new(context.memory())));
+        self.phase = Phase::Done;
+        Ok(Some((below, Step::Probe(pipeline::Probe::new(join, output, table)))))
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {

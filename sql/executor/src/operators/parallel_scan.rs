@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use encoding::RowView;
 use planner::plan::ScanColumn;
-use protocol::storage::ScanCursor;
+use protocol::storage::{ScanCursor, Visited};
 use protocol::threshold::Threshold;
-use types::{Datum, Row, SqlError, SqlResult};
+use types::{Datum, SqlError, SqlResult};
 
 use crate::context::{Context, internal, read_error};
 use crate::environment::Environment;
@@ -24,7 +24,7 @@ use crate::memory::Reservation;
 use crate::node::Batch;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
-use crate::operators::scan::columns_of;
+use crate::operators::scan::{column_of, columns_of};
 use crate::rows::RowCodec;
 
 /// A parallel scan is split into this many parts per thread, which is enough to balance the load
@@ -56,63 +56,101 @@ pub struct RowReader {
     pub partial: Option<Arc<PartialProgram>>,
 }
 
-/// A batch of results that a helper thread of a parallel scan has queued for the statement's
-/// thread.
+/// A batch of results that one of the threads of a parallel scan has produced.
 pub enum PartBatch {
     Rows(Batch),
-    /// Partially aggregated groups, and the number of input rows that they summarize.
+    /// Partially aggregated groups, and the number of scanned rows that they summarize.
     Groups(Vec<PartialGroup>, usize),
 }
 
-/// The result of one read from a cursor.
+/// The extent of one read from a cursor.
+#[derive(Default)]
 struct Read {
-    batch: Batch,
+    rows: usize,
     bytes: usize,
     /// Examined rows, including those rejected by filters.
-    looked_at: u64,
+    looked_at: usize,
     /// Whether the cursor may have more rows.
     more: bool,
 }
 
 impl RowReader {
-    /// Decodes a stored row. Returns `None` if the Bloom filter of a hash join above the scan
-    /// rejects it.
-    #[inline]
-    pub fn row(&self, key: &[u8], value: &[u8]) -> SqlResult<Option<Row>> {
-        let view = RowView::new(value)?;
-        for filter in &*self.key_filters {
-            if !filter.passes(&self.columns, &self.codec, &view)? {
-                return Ok(None);
+    /// Reads up to `limit` rows, and calls `each` with the key, the size and the value of those
+    /// that no parent operator has ruled out.
+    pub fn visit(
+        &self,
+        cursor: &mut dyn ScanCursor,
+        limit: usize,
+        mut each: impl FnMut(&[u8], usize, &RowView<'_>) -> SqlResult<()>,
+    ) -> SqlResult<Visited> {
+        let mut visit = |key: &[u8], value: &[u8]| -> SqlResult<()> {
+            let view = RowView::new(value)?;
+            for filter in &*self.key_filters {
+                if !filter.passes(&self.columns, &self.codec, &view)? {
+                    return Ok(());
+                }
             }
-        }
-        columns_of(&self.columns, &self.codec, &view, key).map(Some)
+            each(key, value.len(), &view)
+        };
+        cursor.visit(limit, &mut |key, value| visit(key, value).map_err(boxed)).map_err(read_error)
     }
 
-    /// Reads the next batch of rows from `cursor`.
-    fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<Read> {
-        let (mut batch, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+    /// Calls `decode` for each row of a cursor's next batch.
+    fn visit_batch(
+        &self,
+        cursor: &mut dyn ScanCursor,
+        mut decode: impl FnMut(&[u8], &RowView<'_>) -> SqlResult<()>,
+    ) -> SqlResult<Read> {
+        let decoded_bytes = self.columns.len() * size_of::<Datum>();
+        let mut read = Read { more: true, ..Read::default() };
         // Read at most 128 rows between checks of the limits, because a single row can be as large
         // as the byte limit of a batch.
-        while batch.len() < PART_ROWS.get()
-            && bytes < BATCH_BYTES.get()
-            && looked_at < LOOKED_AT_MAX.get()
+        while read.more
+            && read.rows < PART_ROWS.get()
+            && read.bytes < BATCH_BYTES.get()
+            && read.looked_at < LOOKED_AT_MAX.get()
         {
-            let wanted = (PART_ROWS.get() - batch.len()).min(128);
-            let visited = cursor
-                .visit(wanted, &mut |key, value| {
-                    if let Some(row) = self.row(key, value).map_err(boxed)? {
-                        bytes += value.len() + std::mem::size_of_val::<[Datum]>(&row);
-                        batch.push(row);
-                    }
-                    Ok(())
-                })
-                .map_err(read_error)?;
-            looked_at += visited.looked_at;
-            if !visited.more {
-                return Ok(Read { batch, bytes, looked_at: looked_at as u64, more: false });
-            }
+            let wanted = (PART_ROWS.get() - read.rows).min(128);
+            let visited = self.visit(cursor, wanted, |key, stored_bytes, view| {
+                read.rows += 1;
+                read.bytes += stored_bytes + decoded_bytes;
+                decode(key, view)
+            })?;
+            read.looked_at += visited.looked_at;
+            read.more = visited.more;
         }
-        Ok(Read { batch, bytes, looked_at: looked_at as u64, more: true })
+        Ok(read)
+    }
+
+    /// Reads a cursor's next batch, and aggregates it if possible. The batch is `None` if no row
+    /// passed the filters.
+    fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<(Option<PartBatch>, Read)> {
+        let Some(partial) = self.partial.as_deref().filter(|partial| partial.is_enabled()) else {
+            let mut rows = Vec::new();
+            let read = self.visit_batch(cursor, |key, view| {
+                rows.push(columns_of(&self.columns, &self.codec, view, key)?);
+                Ok(())
+            })?;
+            return Ok(((read.rows > 0).then_some(PartBatch::Rows(rows)), read));
+        };
+        // The rows lie one after the other in a single buffer.
+        let mut values: Vec<Datum> = Vec::new();
+        let read = self.visit_batch(cursor, |key, view| {
+            for &column in &*self.columns {
+                values.push(column_of(column, &self.codec, view, key)?);
+            }
+            Ok(())
+        })?;
+        if read.rows == 0 {
+            return Ok((None, read));
+        }
+        let width = self.columns.len();
+        let rows = (0..read.rows).map(|row| &values[row * width..(row + 1) * width]);
+        let batch = match partial.groups(rows.clone())? {
+            Some(groups) => PartBatch::Groups(groups, read.rows),
+            None => PartBatch::Rows(rows.map(<[Datum]>::to_vec).collect()),
+        };
+        Ok((Some(batch), read))
     }
 }
 
@@ -265,14 +303,14 @@ impl ParallelScan {
                 continue;
             };
             drop(state);
-            let Read { batch, looked_at, more, .. } = shared.reader.read(&mut *cursor)?;
-            shared.looked_at.fetch_add(looked_at, Ordering::Relaxed);
+            let (batch, Read { looked_at, more, .. }) = shared.reader.read(&mut *cursor)?;
+            shared.looked_at.fetch_add(looked_at as u64, Ordering::Relaxed);
             if more {
                 part.lock().cursor = Some(cursor);
             }
             self.start_helpers();
-            if !batch.is_empty() {
-                return Ok(Some(PartBatch::Rows(batch)));
+            if batch.is_some() {
+                return Ok(batch);
             }
         }
     }
@@ -316,19 +354,9 @@ impl Shared {
         loop {
             let read = || {
                 self.env.check_interrupts()?;
-                let Read { batch: rows, bytes, looked_at, more } =
-                    self.reader.read(&mut *cursor)?;
-                self.looked_at.fetch_add(looked_at, Ordering::Relaxed);
-                let groups = match &self.reader.partial {
-                    Some(partial) => partial.groups(&rows)?,
-                    None => None,
-                };
-                let batch = match groups {
-                    Some(groups) => PartBatch::Groups(groups, rows.len()),
-                    None if rows.is_empty() => return Ok((None, 0, more)),
-                    None => PartBatch::Rows(rows),
-                };
-                Ok((Some(batch), bytes, more))
+                let (batch, read) = self.reader.read(&mut *cursor)?;
+                self.looked_at.fetch_add(read.looked_at as u64, Ordering::Relaxed);
+                Ok((batch, read.bytes, read.more))
             };
             let read = catch_unwind(AssertUnwindSafe(|| limits::catch(read)));
             let read = read.unwrap_or_else(|_| Err(internal("a parallel scan worker panicked")));

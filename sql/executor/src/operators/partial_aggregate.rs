@@ -5,6 +5,9 @@
 //! merges into its own groups. This requires aggregates whose result does not depend on how the
 //! rows are divided, which excludes floating-point sums. Once a batch has too many groups to
 //! benefit, it and all later batches are returned as rows.
+//!
+//! Filters, projections and hash joins may lie between the scan and the aggregation. The helper
+//! then passes each row through their [`Pipeline`] first.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,27 +15,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hashbrown::HashTable;
 use planner::expression::{Aggregate, Expr};
-use planner::plan::{AggregateNode, Operator};
+use planner::plan::AggregateNode;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::aggregate::{Grouping, hash_of, keys_of_set};
 use super::aggregate_call::AggregateCall;
+use super::pipeline::{Pipeline, scan_below};
 use crate::context::Context;
 use crate::environment::Environment;
-use crate::evaluate::Scope;
+use crate::evaluate::array_sets::ArraySets;
+use crate::evaluate::{InSet, Scope, constant_sets};
 use crate::inspect::is_pushable;
-use crate::keys::{borrowed_keys, same};
+use crate::keys::{FastMap, borrowed_keys, same};
 
-/// The minimum estimated number of input rows for partial aggregation. Shorter scans start no
+/// The minimum estimated number of scanned rows for partial aggregation. Shorter scans start no
 /// helper threads.
 const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;
+/// The maximum number of hash table rows that one batch may visit. It bounds the time for which a
+/// helper works on after its scan was dropped.
+const VISITS_MAX: Threshold = Threshold::new(1 << 20, 8..=512);
 
 /// The description of an aggregation, as the helper threads of a parallel scan need it to aggregate
 /// their own batches.
 pub struct PartialProgram {
+    pipeline: Pipeline,
     keys: Vec<Expr>,
     sets: Vec<Vec<usize>>,
     aggregates: Vec<Aggregate>,
@@ -40,8 +49,10 @@ pub struct PartialProgram {
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
-    /// Set once a batch had too many groups for partial aggregation to pay off. Later batches are
-    /// then passed on unaggregated.
+    in_sets: FastMap<usize, Arc<InSet>>,
+    array_sets: Arc<ArraySets>,
+    /// Set once a batch had too many groups or too many join matches. Later batches are then passed
+    /// on unaggregated.
     is_disabled: AtomicBool,
 }
 
@@ -55,25 +66,28 @@ pub struct PartialGroup {
 }
 
 impl PartialProgram {
-    /// Prepares the partial aggregation that the helper threads of a parallel scan would run for
-    /// `node`. Returns `None` if partial aggregation is impossible or unlikely to help.
-    pub fn of(node: &AggregateNode, context: &Context) -> Option<Arc<PartialProgram>> {
-        let is_scan = matches!(&node.input.operator, Operator::Scan(scan) if scan.limit.is_none());
-        if !is_scan
-            || node.input.estimate.rows < ROWS_FROM.get() as f64
-            || context.env().helpers() == 0
-        {
-            return None;
-        }
+    /// Whether partial aggregation is possible and likely to help.
+    pub fn is_useful(node: &AggregateNode, context: &Context) -> bool {
         let divides = |aggregate: &Aggregate| {
-            let expressions = aggregate.arguments.iter().chain(&aggregate.filter);
-            AggregateCall::new(aggregate).state().is_some()
-                && expressions.into_iter().all(is_pushable)
+            let mut expressions = aggregate.arguments.iter().chain(&aggregate.filter);
+            AggregateCall::new(aggregate).state().is_some() && expressions.all(is_pushable)
         };
-        if !node.aggregates.iter().all(divides) || !node.keys.iter().all(is_pushable) {
-            return None;
+        scan_below(&node.input, context)
+            .is_some_and(|scan| scan.estimate.rows >= ROWS_FROM.get() as f64)
+            && context.env().helpers() > 0
+            && node.aggregates.iter().all(divides)
+            && node.keys.iter().all(is_pushable)
+    }
+
+    pub fn new(node: &AggregateNode, pipeline: Pipeline, context: &Context) -> PartialProgram {
+        let mut expressions = pipeline.expressions();
+        expressions.extend(&node.keys);
+        for aggregate in &node.aggregates {
+            expressions.extend(aggregate.arguments.iter().chain(&aggregate.filter));
         }
-        Some(Arc::new(PartialProgram {
+        let in_sets = constant_sets(expressions);
+        PartialProgram {
+            pipeline,
             keys: node.keys.clone(),
             sets: node.sets.clone(),
             aggregates: node.aggregates.clone(),
@@ -81,76 +95,126 @@ impl PartialProgram {
             env: Arc::clone(context.shared_env()),
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
+            in_sets,
+            array_sets: Arc::clone(&context.array_sets),
             is_disabled: AtomicBool::new(false),
-        }))
+        }
     }
 
-    /// Aggregates one batch into partial groups. Returns `None` if the caller should pass the rows
-    /// on unaggregated instead.
-    pub fn groups(&self, rows: &[Row]) -> SqlResult<Option<Vec<PartialGroup>>> {
-        if self.is_disabled.load(Ordering::Relaxed) || rows.is_empty() {
-            return Ok(None);
-        }
-        let grouping = Grouping {
-            keys: &self.keys,
-            sets: &self.sets,
-            aggregates: &self.aggregates,
-            marks_failed_groups: self.marks_failed_groups,
+    pub fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        !self.is_disabled.load(Ordering::Relaxed)
+    }
+
+    /// Aggregates one batch of scanned rows into partial groups. Returns `None` if the caller
+    /// should pass the rows on unaggregated instead.
+    pub fn groups<'a>(
+        &self,
+        rows: impl ExactSizeIterator<Item = &'a [Datum]>,
+    ) -> SqlResult<Option<Vec<PartialGroup>>> {
+        let scope = Scope::detached(&*self.env, &self.parameters, &self.exec)
+            .with_sets(&self.in_sets, &self.array_sets);
+        let mut batch = BatchGroups {
+            grouping: Grouping {
+                keys: &self.keys,
+                sets: &self.sets,
+                aggregates: &self.aggregates,
+                marks_failed_groups: self.marks_failed_groups,
+            },
+            groups_max: rows.len() * self.sets.len() / ROWS_PER_GROUP + 1,
+            positions: HashTable::new(),
+            groups: Vec::new(),
+            last: None,
+            has_failed: false,
         };
-        let groups_max = rows.len() * self.sets.len() / ROWS_PER_GROUP + 1;
-        let scope = Scope::detached(&*self.env, &self.parameters, &self.exec);
-        let mut positions: HashTable<usize> = HashTable::new();
-        let mut groups: Vec<(usize, u64, Row, Vec<AggregateCall>)> = Vec::new();
-        let mut last = None;
+        let mut run = self.pipeline.run(&scope, VISITS_MAX.get() as u64);
         for row in rows {
-            let keys = borrowed_keys(grouping.keys, row, &scope)?;
-            for (set, in_set) in grouping.sets.iter().enumerate() {
-                let is_same_group = |position: &usize| {
-                    let group = &groups[*position];
-                    group.0 == set && in_set.iter().all(|&key| same(&group.2[key], &keys[key]))
-                };
-                // Try the previous row's group before the hash table, because adjacent rows often
-                // belong to the same group.
-                let (position, hash) = match last.filter(is_same_group) {
-                    Some(position) => (Some(position), groups[position].1),
-                    None => {
-                        let hash = hash_of(set, in_set, &keys);
-                        (positions.find(hash, is_same_group).copied(), hash)
-                    }
-                };
-                let position = match position {
-                    Some(position) => position,
-                    None if groups.len() >= groups_max => {
-                        self.is_disabled.store(true, Ordering::Relaxed);
-                        return Ok(None);
-                    }
-                    None => {
-                        let position = groups.len();
-                        positions.insert_unique(hash, position, |&position| groups[position].1);
-                        let calls = grouping.aggregates.iter().map(AggregateCall::new).collect();
-                        groups.push((set, hash, keys_of_set(in_set, &keys), calls));
-                        position
-                    }
-                };
-                last = Some(position);
-                for (call, aggregate) in groups[position].3.iter_mut().zip(grouping.aggregates) {
-                    match call.add(aggregate, row, &scope) {
-                        Ok(_) => {}
-                        // An aggregate failed on this batch, so give up partial aggregation and
-                        // pass the rows on unaggregated. The statement's thread then hits the same
-                        // error, and records it for the row's group instead of failing the
-                        // statement.
-                        Err(error) if grouping.marks(&error) => return Ok(None),
-                        Err(error) => return Err(error),
-                    }
+            if !run.push(row, &mut |row| batch.add(row, &scope))? {
+                if !batch.has_failed {
+                    self.is_disabled.store(true, Ordering::Relaxed);
                 }
+                return Ok(None);
             }
         }
-        let finish = |(set, hash, keys, calls): (usize, u64, Row, Vec<AggregateCall>)| {
+        let finish = |OpenGroup { set, hash, keys, calls }: OpenGroup| {
             let states = calls.iter().map(AggregateCall::state).collect::<Option<_>>()?;
             Some(PartialGroup { set, hash, keys, states })
         };
-        Ok(groups.into_iter().map(finish).collect())
+        let groups: Option<Vec<PartialGroup>> = batch.groups.into_iter().map(finish).collect();
+        if groups.is_some() {
+            run.finish();
+        }
+        Ok(groups)
+    }
+}
+
+/// The groups of the batch that is being aggregated, in the order of their first rows.
+struct BatchGroups<'a> {
+    grouping: Grouping<'a>,
+    groups_max: usize,
+    positions: HashTable<usize>,
+    groups: Vec<OpenGroup>,
+    /// The group of the previous row. It is tried before the hash table, because adjacent rows
+    /// often belong to the same group.
+    last: Option<usize>,
+    /// Whether a row raised an error that marks its group as failed.
+    has_failed: bool,
+}
+
+struct OpenGroup {
+    set: usize,
+    hash: u64,
+    keys: Row,
+    calls: Vec<AggregateCall>,
+}
+
+impl BatchGroups<'_> {
+    /// Adds a row to its groups. Returns `false` if the batch must be passed on unaggregated.
+    fn add(&mut self, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
+        let (grouping, groups) = (self.grouping, &mut self.groups);
+        let keys = borrowed_keys(grouping.keys, row, scope)?;
+        // The sets are visited in the same order as in a serial aggregation.
+        for (set, in_set) in grouping.sets.iter().enumerate().rev() {
+            let is_same_group = |position: &usize| {
+                let group = &groups[*position];
+                group.set == set && in_set.iter().all(|&key| same(&group.keys[key], &keys[key]))
+            };
+            let (position, hash) = match self.last.filter(is_same_group) {
+                Some(position) => (Some(position), groups[position].hash),
+                None => {
+                    let hash = hash_of(set, in_set, &keys);
+                    (self.positions.find(hash, is_same_group).copied(), hash)
+                }
+            };
+            let position = match position {
+                Some(position) => position,
+                None if groups.len() >= self.groups_max => return Ok(false),
+                None => {
+                    let position = groups.len();
+                    self.positions.insert_unique(hash, position, |&position| groups[position].hash);
+                    let calls = grouping.aggregates.iter().map(AggregateCall::new).collect();
+                    groups.push(OpenGroup { set, hash, keys: keys_of_set(in_set, &keys), calls });
+                    position
+                }
+            };
+            self.last = Some(position);
+            for (call, aggregate) in groups[position].calls.iter_mut().zip(grouping.aggregates) {
+                match call.add(aggregate, row, scope) {
+                    Ok(_) => {}
+                    // The statement's thread hits the same error in the unaggregated rows, and
+                    // marks the row's group as failed.
+                    Err(error) if grouping.marks(&error) => {
+                        self.has_failed = true;
+                        return Ok(false);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(true)
     }
 }
 

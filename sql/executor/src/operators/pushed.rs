@@ -20,8 +20,8 @@ use crate::context::Context;
 use crate::environment::Environment;
 use crate::evaluate::array_sets::ArraySets;
 use crate::evaluate::direct::{self, Test};
-use crate::evaluate::{InSet, Scope, constant_set, is_true};
-use crate::inspect::{is_pushable, mark_columns, walk};
+use crate::evaluate::{InSet, Scope, constant_sets, is_true};
+use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
 use crate::operators::parallel_scan::boxed;
 use crate::operators::scan::column_of;
@@ -143,7 +143,6 @@ impl PushedProgram {
             other => std::slice::from_ref(other),
         };
         let mut seen = vec![false; scan.columns.len()];
-        let mut sets = FastMap::default();
         let mut steps = Vec::with_capacity(conditions.len());
         for condition in conditions.iter().cloned() {
             let comparison = Comparison::of(&condition, &scan.columns, codec);
@@ -156,15 +155,7 @@ impl PushedProgram {
             steps.push(Step { condition, comparison, columns });
         }
         steps.sort_by_key(|step| step.comparison.is_none());
-        for step in &steps {
-            walk(&step.condition, &mut |part| {
-                if let Expr::InList { list, .. } = part
-                    && let Some(set) = constant_set(list)
-                {
-                    sets.insert(list.as_ptr() as usize, Arc::new(set));
-                }
-            });
-        }
+        let sets = constant_sets(steps.iter().map(|step| &step.condition));
         Some(PushedProgram { steps, columns: scan.columns.clone(), sets, codec: Arc::clone(codec) })
     }
 }

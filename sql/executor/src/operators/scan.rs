@@ -26,7 +26,7 @@ use crate::memory::Reservation;
 use crate::node::{BATCH_ROWS, Batch};
 use crate::operators::bitmap::bitmap_ranges;
 use crate::operators::key_filter::KeyFilter;
-use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader, boxed};
+use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader};
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::pushed::{PushedFilter, PushedProgram};
 use crate::operators::vector_search::Search;
@@ -99,7 +99,9 @@ impl ScanState {
     /// Sets the partial aggregation that the helper threads apply to the rows that they read, if
     /// this scan becomes parallel.
     pub fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
-        self.partial = Some(Arc::clone(program));
+        if !self.started {
+            self.partial = Some(Arc::clone(program));
+        }
     }
 
     /// Returns and clears the partially aggregated groups produced since the last call, and the
@@ -162,6 +164,10 @@ impl ScanState {
             self.start(scan, context)?;
         }
         let batch = self.next_inner(scan, context);
+        if let (Ok(None), Some(prepared)) = (&batch, &mut self.prepared) {
+            // The program holds the hash tables of its joins, which are no longer needed.
+            prepared.reader.partial = None;
+        }
         let rows = std::mem::take(&mut self.unreported_rows);
         if (begins || rows > 0)
             && let Some(prepared) = &self.prepared
@@ -272,14 +278,9 @@ impl ScanState {
             return read_entries(scan, &reader.codec, &stored, context, batch);
         }
         let filter = if is_filtered { None } else { scan.filter.as_ref() };
-        let visited = cursor
-            .visit(wanted, &mut |key, value| {
-                if let Some(row) = reader.row(key, value).map_err(boxed)? {
-                    keep(filter, row, context, batch).map_err(boxed)?;
-                }
-                Ok(())
-            })
-            .map_err(read_error)?;
+        let visited = reader.visit(&mut *cursor, wanted, |key, _, view| {
+            keep(filter, columns_of(&reader.columns, &reader.codec, view, key)?, context, batch)
+        })?;
         self.unreported_rows += visited.looked_at as u64;
         if !visited.more {
             return Ok(());

@@ -3,6 +3,7 @@
 mod joins;
 mod modifications;
 mod parallel_scan;
+mod pipelines;
 mod queries;
 mod spilling;
 mod sql;

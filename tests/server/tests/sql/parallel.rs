@@ -1,4 +1,4 @@
-//! Parallel aggregation gives the same results as serial execution.
+//! Work on the threads of a parallel scan gives the same results as serial execution.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
@@ -41,4 +41,49 @@ async fn parallel_aggregates_match_serial_results() {
     let failing = "select sum(1 / (id - 11000)) from sold";
     let error = client.batch_execute(failing).await.expect_err("a division by zero");
     assert_eq!(error.code().map(|code| code.code()), Some("22012"));
+}
+
+const KINDS: &str = "
+    create table kinds (kind int, tag text, weight int);
+    insert into kinds values (0, 'a', 10), (1, 'b', 5000), (1, 'c', 9000), (3, 'a', null), (null, 'd', 1);
+    create table sizes (name text, size int);
+    insert into sizes select 'name ' || n, n % 3 from generate_series(0, 8) as n;
+    analyze kinds;
+    analyze sizes;
+    set enable_mergejoin = off;
+    set enable_nestloop = off";
+
+const JOINS: [&str; 8] = [
+    "select k.kind, sum(s.price) from kinds k join sold s on s.kind = k.kind group by k.kind order by 1",
+    "select count(*), count(tag), max(tag) from sold left join kinds using (kind)",
+    "select tag, count(*) from sold s left join kinds k on k.kind = s.kind and s.id < k.weight group by 1 order by 1",
+    "select count(*) from sold left join kinds using (kind) where coalesce(weight, id) < 6000",
+    "select tag, size, sum(big) from sold join kinds using (kind) join sizes using (name) group by rollup (tag, size) order by 1, 2, 3",
+    "select flag, count(*) from sold s where exists (select 1 from kinds k where k.kind = s.kind) group by 1 order by 1",
+    "select flag, count(*) from sold s where not exists (select 1 from kinds k where k.kind = s.kind) group by 1 order by 1",
+    "select tag, count(id) from sold full join kinds using (kind) group by 1 order by 1",
+];
+
+#[tokio::test]
+async fn parallel_joins_match_serial_results() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SETUP).await.expect("valid");
+    client.batch_execute(KINDS).await.expect("valid");
+    for query in JOINS {
+        let mut answers = Vec::new();
+        for workers in [0, 2] {
+            let setting = format!("set max_parallel_workers_per_gather = {workers}");
+            client.batch_execute(&setting).await.expect("valid");
+            answers.push(rows(&client, query).await);
+        }
+        assert_eq!(answers[1], answers[0], "{query}");
+    }
+    for failing in [
+        "select sum(1 / (id - 11000)) from sold left join kinds using (kind)",
+        "select count(*) from sold s join kinds k on k.kind = 1 / (s.id - 11000)",
+    ] {
+        let error = client.batch_execute(failing).await.expect_err("a division by zero");
+        assert_eq!(error.code().map(|code| code.code()), Some("22012"), "{failing}");
+    }
 }

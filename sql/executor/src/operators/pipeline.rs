@@ -1,0 +1,286 @@
+//! The filters, projections and hash probes between a scan and an aggregation, as one loop.
+//!
+//! Once the hash tables are built, a [`Pipeline`] takes the place of these operators. It passes one
+//! row at a time through its stages, each of which reuses one buffer. The statement's thread and
+//! the helper threads of the scan share the pipeline. Its expressions can neither fail nor have a
+//! side effect, so the order in which the threads evaluate them is not observable.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use planner::expression::Expr;
+use planner::plan::{HashJoin, JoinKind, Operator, Plan};
+use types::{Datum, Row, SqlResult};
+
+use super::hash_join::Table;
+use crate::context::Context;
+use crate::evaluate::{Scope, evaluate, is_true};
+use crate::inspect::{is_infallible, is_pushable};
+use crate::keys::borrowed_keys;
+
+/// The stages that a scanned row passes, from the scan upwards.
+#[derive(Default)]
+pub struct Pipeline {
+    stages: Vec<Stage>,
+}
+
+struct Stage {
+    step: Step,
+    /// The address of the plan node that this stage replaces.
+    node: usize,
+    input_rows: AtomicU64,
+    output_rows: AtomicU64,
+}
+
+pub enum Step {
+    Filter(Expr),
+    Project(Vec<Expr>),
+    Probe(Probe),
+}
+
+/// The probe phase of a hash join whose right side is in memory.
+pub struct Probe {
+    table: Arc<Table>,
+    keys: Vec<Expr>,
+    condition: Option<Expr>,
+    output: ProbeOutput,
+    right_width: usize,
+}
+
+/// The rows that a probe returns for a left row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ProbeOutput {
+    /// One row per match.
+    Pairs,
+    /// One row per match, or else the left row padded with NULLs.
+    PairsOrPadded,
+    /// The left row, if it has a match.
+    Matched,
+    /// The left row, if it has no match.
+    Unmatched,
+}
+
+impl ProbeOutput {
+    /// Returns `None` for a join that needs more than the matches of each left row.
+    pub fn of(kind: JoinKind) -> Option<ProbeOutput> {
+        match kind {
+            JoinKind::Inner => Some(ProbeOutput::Pairs),
+            JoinKind::Left => Some(ProbeOutput::PairsOrPadded),
+            JoinKind::Semi => Some(ProbeOutput::Matched),
+            JoinKind::Anti => Some(ProbeOutput::Unmatched),
+            JoinKind::Right | JoinKind::Full | JoinKind::NullAwareAnti => None,
+        }
+    }
+}
+
+impl Probe {
+    pub fn new(join: &HashJoin, output: ProbeOutput, table: Table) -> Probe {
+        Probe {
+            table: Arc::new(table),
+            keys: join.left_keys.clone(),
+            condition: join.condition.clone(),
+            output,
+            right_width: join.right.columns.len(),
+        }
+    }
+}
+
+/// Returns the scan at the bottom of `plan`, if a pipeline can replace all operators above it.
+pub fn scan_below<'a>(plan: &'a Plan, context: &Context) -> Option<&'a Plan> {
+    let mut below = plan;
+    loop {
+        if let Operator::Scan(scan) = &below.operator {
+            // A user-defined function may raise notices or depend on the session, so a statement
+            // that calls one keeps its operators on the statement's thread.
+            let allows_stages =
+                || context.statement().routines.is_empty() && scan.filter.iter().all(is_pushable);
+            let is_usable = scan.limit.is_none() && (std::ptr::eq(below, plan) || allows_stages());
+            return is_usable.then_some(below);
+        }
+        below = match &below.operator {
+            Operator::Filter { input, condition, one_time: false } if is_infallible(condition) => {
+                input
+            }
+            Operator::Project { input, expressions } if expressions.iter().all(is_infallible) => {
+                input
+            }
+            Operator::HashJoin(join)
+                if ProbeOutput::of(join.kind).is_some()
+                    && join.left_keys.iter().chain(&join.condition).all(is_infallible) =>
+            {
+                &join.left
+            }
+            _ => return None,
+        };
+    }
+}
+
+impl Pipeline {
+    /// Appends the stage that replaces the node `plan`.
+    pub fn then(mut self, plan: &Plan, step: Step) -> Pipeline {
+        self.stages.push(Stage {
+            step,
+            node: std::ptr::from_ref(plan) as usize,
+            input_rows: AtomicU64::new(0),
+            output_rows: AtomicU64::new(0),
+        });
+        self
+    }
+
+    /// The expressions of all stages.
+    pub fn expressions(&self) -> Vec<&Expr> {
+        let mut all: Vec<&Expr> = Vec::new();
+        for stage in &self.stages {
+            match &stage.step {
+                Step::Filter(condition) => all.push(condition),
+                Step::Project(expressions) => all.extend(expressions),
+                Step::Probe(probe) => all.extend(probe.keys.iter().chain(&probe.condition)),
+            }
+        }
+        all
+    }
+
+    /// Starts a run, which stops once it has visited `visits_max` rows of hash tables.
+    pub fn run<'a>(&'a self, scope: &'a Scope<'a>, visits_max: u64) -> Run<'a> {
+        Run {
+            stages: &self.stages,
+            scope,
+            buffers: vec![Row::new(); self.stages.len()],
+            rows: vec![0; self.stages.len() + 1],
+            visits: 0,
+            visits_max,
+        }
+    }
+
+    /// Adds the rows of all finished runs to the counts of EXPLAIN ANALYZE.
+    pub fn report(&self, context: &Context) {
+        for stage in &self.stages {
+            let output = stage.output_rows.load(Ordering::Relaxed);
+            let removed = match stage.step {
+                Step::Filter(_) => stage.input_rows.load(Ordering::Relaxed) - output,
+                Step::Project(_) | Step::Probe(_) => 0,
+            };
+            context.count_bypassed(stage.node, output, removed);
+        }
+    }
+}
+
+/// One thread's pass over some of the scanned rows.
+pub struct Run<'a> {
+    stages: &'a [Stage],
+    scope: &'a Scope<'a>,
+    /// The output row of each stage.
+    buffers: Vec<Row>,
+    /// The number of rows that have entered each stage, and last those that have left the pipeline.
+    rows: Vec<u64>,
+    visits: u64,
+    visits_max: u64,
+}
+
+impl Run<'_> {
+    /// Passes a scanned row through the stages, and calls `sink` with each resulting row. Returns
+    /// `false` if the run has stopped, because `sink` returned `false` or too many rows of hash
+    /// tables were visited.
+    pub fn push(
+        &mut self,
+        row: &[Datum],
+        sink: &mut impl FnMut(&[Datum]) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        self.enter(0, row, sink)
+    }
+
+    /// Counts the rows of this run. The caller drops a run instead if it discards the results.
+    pub fn finish(self) {
+        for (stage, rows) in self.stages.iter().zip(self.rows.windows(2)) {
+            stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);
+            stage.output_rows.fetch_add(rows[1], Ordering::Relaxed);
+        }
+    }
+
+    fn enter(
+        &mut self,
+        at: usize,
+        row: &[Datum],
+        sink: &mut impl FnMut(&[Datum]) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        self.rows[at] += 1;
+        let stages = self.stages;
+        let Some(stage) = stages.get(at) else { return sink(row) };
+        limits::check();
+        let mut output = std::mem::take(&mut self.buffers[at]);
+        output.clear();
+        let continues = match &stage.step {
+            Step::Filter(condition) => {
+                !is_true(condition, row, self.scope)? || self.enter(at + 1, row, sink)?
+            }
+            Step::Project(expressions) => {
+                for expression in expressions {
+                    output.push(evaluate(expression, row, self.scope)?);
+                }
+                self.enter(at + 1, &output, sink)?
+            }
+            Step::Probe(probe) => self.probe(probe, at + 1, row, &mut output, sink)?,
+        };
+        self.buffers[at] = output;
+        Ok(continues)
+    }
+
+    /// Joins `left` with its matches, and passes the results to the stage `next`. `pair` is an
+    /// empty buffer.
+    fn probe(
+        &mut self,
+        probe: &Probe,
+        next: usize,
+        left: &[Datum],
+        pair: &mut Row,
+        sink: &mut impl FnMut(&[Datum]) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        let scope = self.scope;
+        let returns_pairs = matches!(probe.output, ProbeOutput::Pairs | ProbeOutput::PairsOrPadded);
+        let rights = probe.table.matches(&borrowed_keys(&probe.keys, left, scope)?);
+        let mut is_matched = false;
+        for right in rights {
+            self.visits += 1;
+            if self.visits > self.visits_max {
+                return Ok(false);
+            }
+            if self.visits.is_multiple_of(1024) {
+                limits::check();
+                scope.session.check_interrupts()?;
+            }
+            if returns_pairs || probe.condition.is_some() {
+                if pair.is_empty() {
+                    pair.extend_from_slice(left);
+                }
+                pair.truncate(left.len());
+                pair.extend_from_slice(right);
+            }
+            if let Some(condition) = &probe.condition
+                && !is_true(condition, pair, scope)?
+            {
+                continue;
+            }
+            is_matched = true;
+            if !returns_pairs {
+                break;
+            }
+            if !self.enter(next, pair, sink)? {
+                return Ok(false);
+            }
+        }
+        match (probe.output, is_matched) {
+            (ProbeOutput::PairsOrPadded, false) => {
+                pair.clear();
+                pair.extend_from_slice(left);
+                pair.resize(left.len() + probe.right_width, Datum::Null);
+                self.enter(next, pair, sink)
+            }
+            (ProbeOutput::Matched, true) | (ProbeOutput::Unmatched, false) => {
+                self.enter(next, left, sink)
+            }
+            (ProbeOutput::Pairs, _)
+            | (ProbeOutput::PairsOrPadded | ProbeOutput::Unmatched, true)
+            | (ProbeOutput::Matched, false) => Ok(true),
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Work that moves to the threads of a scan returns the same rows, in the same order and with the
+//! same row counts, as the ordinary operators over a list of values.
+
+use std::sync::Arc;
+
+use crate::support::*;
+use executor::{Environment, Execution, RowCodec};
+use functions::FunctionDef;
+use planner::expression::Expr;
+use planner::plan::{
+    AggregateNode, HashJoin, JoinKind, Operator, Plan, Scan, ScanColumn, StatementKind,
+};
+use protocol::storage::Direction;
+use types::{Datum, Row, oid};
+
+const ROWS: i32 = 20_000;
+const BUDGET: usize = 64 << 20;
+
+/// A table of three columns: an ascending key, a scattered number that is sometimes NULL, and the
+/// key divided by 500.
+struct Numbers {
+    relation: Arc<catalog::Relation>,
+    rows: Vec<Row>,
+    env: Arc<MemoryEnv>,
+}
+
+impl Numbers {
+    fn new(budget: usize) -> Numbers {
+        let columns = [("id", 1), ("scattered", 2), ("block", 3)]
+            .map(|(name, at)| table_column(at, name, oid::INT4, false));
+        let relation =
+            Arc::new(table(1, "numbers", columns.into(), vec![table_index(1, "pk", &[1], true)]));
+        let row = |id: i32| {
+            let scattered = if id % 17 == 0 { Datum::Null } else { Datum::Int4(id * 7 % 23) };
+            vec![Datum::Int4(id), scattered, Datum::Int4(id / 500)]
+        };
+        let rows: Vec<Row> = (0..ROWS).map(row).collect();
+        let (env, codec) = (MemoryEnv::new(budget), RowCodec::new(&relation).expect("valid"));
+        for row in &rows {
+            let key = codec.row_key(row, || unreachable!("there is a primary key"));
+            env.rows.lock().insert(key.expect("valid"), codec.row_value(row).expect("valid"));
+        }
+        Numbers { relation, rows, env }
+    }
+
+    fn scan(&self) -> Plan {
+        let scan = Scan {
+            relation: Arc::clone(&self.relation),
+            alias: None,
+            index: None,
+            index_only: false,
+            ranges: Vec::new(),
+            direction: Direction::Ascending,
+            columns: (0..3).map(ScanColumn::Attribute).collect(),
+            filter: None,
+            limit: None,
+            bitmap: None,
+            nearest: None,
+        };
+        let mut plan = plan(Operator::Scan(Box::new(scan)), 3);
+        plan.estimate.rows = f64::from(ROWS);
+        plan
+    }
+
+    /// Returns the result of `root`, and the rows, loops and removed rows of each node on the way
+    /// down to the source.
+    fn run(&self, root: Plan) -> (Vec<Row>, Vec<[u64; 3]>) {
+        let statement = statement(root, StatementKind::Select);
+        let env = Arc::clone(&self.env) as Arc<dyn Environment>;
+        let mut execution =
+            Execution::with_instrumentation(Arc::clone(&statement), Vec::new(), env)
+                .expect("valid");
+        let mut rows = Vec::new();
+        while let Some(batch) = execution.next_batch(1_000).expect("valid") {
+            rows.extend(batch);
+        }
+        let counts = |plan: &Plan| {
+            let actuals = execution.actuals(plan).expect("the node has run");
+            [actuals.rows, actuals.loops, actuals.removed]
+        };
+        let nodes = std::iter::successors(Some(&statement.root), |plan| input_of(plan));
+        (rows, nodes.map(counts).collect())
+    }
+
+    /// Compares the plan that `build` makes over the scan with the one over a list of values. The
+    /// counts of the source itself are left out, because a join's Bloom filter lowers those of a
+    /// scan.
+    fn assert_same(&self, case: &str, build: impl Fn(Plan) -> Plan) {
+        let (found, mut found_counts) = self.run(build(self.scan()));
+        let (expected, mut expected_counts) = self.run(build(values(&self.rows)));
+        // Use `assert!`, because a failing `assert_eq!` would print too many rows.
+        assert!(shown(&found) == shown(&expected), "{case}");
+        found_counts.pop();
+        expected_counts.pop();
+        assert_eq!(found_counts, expected_counts, "{case}");
+    }
+}
+
+fn input_of(plan: &Plan) -> Option<&Plan> {
+    match &plan.operator {
+        Operator::Aggregate(node) => Some(&node.input),
+        Operator::HashJoin(join) => Some(&join.left),
+        Operator::Filter { input, .. }
+        | Operator::Project { input, .. }
+        | Operator::TopN { input, .. } => Some(&**input),
+        _ => None,
+    }
+}
+
+/// The built-in `int4lt`, which is leakproof, unlike [`LESS`].
+fn less() -> &'static FunctionDef {
+    functions::tables::all_functions().find(|function| function.oid == 66).expect("built in")
+}
+
+/// Joins column `key` of `left` with the first of the two columns of `right`.
+fn join(left: Plan, key: usize, right: &[Row], kind: JoinKind, condition: Option<Expr>) -> Plan {
+    let is_left_only = matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
+    let width = left.columns.len() + if is_left_only { 0 } else { 2 };
+    let mut right = values(right);
+    right.columns = plan(Operator::Values { rows: Vec::new() }, 2).columns;
+    let (left_keys, right_keys) = (vec![column(key)], vec![column(0)]);
+    let join = HashJoin { left, right, kind, left_keys, right_keys, condition };
+    plan(Operator::HashJoin(Box::new(join)), width)
+}
+
+/// Sums the first and the last column of `input`, grouped by the columns `keys`.
+fn sums(input: Plan, keys: &[usize]) -> Plan {
+    let node = AggregateNode {
+        aggregates: vec![sum_of(0), sum_of(input.columns.len() - 1)],
+        input,
+        keys: keys.iter().copied().map(column).collect(),
+        sets: vec![(0..keys.len()).collect()],
+        sorted: keys.is_empty(),
+        with_grouping_mask: false,
+        marks_failed_groups: false,
+    };
+    plan(Operator::Aggregate(Box::new(node)), keys.len() + 2)
+}
+
+/// A build side in which some keys are missing, some are repeated, and one is NULL.
+fn dimension() -> Vec<Row> {
+    let mut rows: Vec<Row> = (0..30).map(|number| ints(&[number % 19, number])).collect();
+    rows.push(vec![Datum::Null, Datum::Int4(99)]);
+    rows
+}
+
+#[test]
+fn aggregation_over_each_join_kind_matches_serial_operators() {
+    use JoinKind::{Anti, Full, Inner, Left, NullAwareAnti, Right, Semi};
+    let numbers = Numbers::new(BUDGET);
+    for kind in [Inner, Left, Semi, Anti, Right, Full, NullAwareAnti] {
+        for condition in [None, Some(call(less(), column(2), column(4)))] {
+            numbers.assert_same(&format!("{kind:?} {}", condition.is_some()), |source| {
+                sums(join(source, 1, &dimension(), kind, condition.clone()), &[2])
+            });
+        }
+        numbers.assert_same(&format!("{kind:?} with an empty build side"), |source| {
+            sums(join(source, 1, &[], kind, None), &[])
+        });
+    }
+}
+
+#[test]
+fn pipeline_of_several_stages_matches_serial_operators() {
+    let numbers = Numbers::new(BUDGET);
+    // Grouping by column 0 makes too many groups, so the statement's thread runs the pipeline.
+    for keys in [&[][..], &[1], &[2, 4], &[0]] {
+        numbers.assert_same(&format!("{keys:?}"), |source| {
+            let input = Box::new(join(source, 1, &dimension(), JoinKind::Left, None));
+            let condition = call(less(), column(4), constant(25));
+            let input = Box::new(plan(Operator::Filter { input, condition, one_time: false }, 5));
+            let expressions = vec![column(0), column(4), column(2)];
+            let projected = plan(Operator::Project { input, expressions }, 3);
+            sums(join(projected, 2, &dimension(), JoinKind::Left, None), keys)
+        });
+    }
+}
+
+#[test]
+fn aggregation_over_spilled_join_matches_serial_operators() {
+    let large: Vec<Row> = (0..ROWS).map(|number| ints(&[number, number % 5])).collect();
+    let build = |source| {
+        let lower = join(source, 0, &large, JoinKind::Inner, None);
+        sums(join(lower, 1, &dimension(), JoinKind::Inner, None), &[4])
+    };
+    let (small, ample) = (Numbers::new(256 << 10), Numbers::new(BUDGET));
+    let (found, _) = small.run(build(small.scan()));
+    let (expected, _) = ample.run(build(values(&ample.rows)));
+    assert_eq!(sorted(&found), sorted(&expected));
+}
+
+#[test]
+fn join_that_read_its_probe_side_ahead_keeps_those_rows() {
+    Numbers::new(BUDGET).assert_same("read ahead", |source| {
+        let mut joined = join(source, 1, &dimension(), JoinKind::Inner, None);
+        if let Operator::HashJoin(join) = &mut joined.operator {
+            join.right.estimate.rows = f64::from(ROWS) * 10.0;
+        }
+        sums(joined, &[2])
+    });
+}
+
+#[test]
+fn batch_with_too_many_matches_is_joined_by_the_statement() {
+    // Only block 30 matches, and half of its 500 rows visit more rows than one batch may.
+    let repeated: Vec<Row> = (0..4_400).map(|number| ints(&[30, number])).collect();
+    let numbers = Numbers::new(BUDGET);
+    let joined = join(numbers.scan(), 2, &repeated, JoinKind::Left, None);
+    let (found, counts) = numbers.run(sums(joined, &[]));
+    let ids = (0..i64::from(ROWS)).map(|id| if id / 500 == 30 { id * 4_400 } else { id });
+    let expected = vec![Datum::Int8(ids.sum()), Datum::Int8(500 * (0..4_400).sum::<i64>())];
+    assert_eq!(shown(&found), shown(&[expected]));
+    assert_eq!(counts[1..], [[19_500 + 500 * 4_400, 1, 0], [20_000, 1, 0]]);
+}
