@@ -309,6 +309,11 @@ impl SortOrder {
         if self.plain { self.compare(left.1, right.1) } else { self.compare(left.0, right.0) }
     }
 
+    /// Compares two values of the sort key at `position`.
+    pub fn compare_key(&self, position: usize, left: &Datum, right: &Datum) -> Ordering {
+        compare_item(left, right, &self.items[position])
+    }
+
     /// Compares two rows by only the first `count` sort keys.
     pub fn compare_prefix(&self, left: &[Datum], right: &[Datum], count: usize) -> Ordering {
         for item in self.items.iter().take(count) {

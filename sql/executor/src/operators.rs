@@ -24,6 +24,7 @@ pub mod scan;
 pub mod set_operation;
 pub mod simple;
 pub mod sort;
+pub mod top_bound;
 pub mod top_n;
 mod vector_search;
 pub mod virtual_scan;

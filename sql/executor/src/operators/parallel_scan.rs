@@ -25,6 +25,7 @@ use crate::node::Batch;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::scan::{column_of, columns_of};
+use crate::operators::top_bound::TopBound;
 use crate::rows::RowCodec;
 
 /// A parallel scan is split into this many parts per thread, which is enough to balance the load
@@ -54,6 +55,8 @@ pub struct RowReader {
     pub key_filters: Arc<[KeyFilter]>,
     /// The partial aggregation to apply to each batch.
     pub partial: Option<Arc<PartialProgram>>,
+    /// The bound pushed down by a parent top-N.
+    pub top_bound: Option<Arc<TopBound>>,
 }
 
 /// A batch of results that one of the threads of a parallel scan has produced.
@@ -83,6 +86,8 @@ impl RowReader {
         limit: usize,
         mut each: impl FnMut(&[u8], usize, &RowView<'_>) -> SqlResult<()>,
     ) -> SqlResult<Visited> {
+        let bound = self.top_bound.as_deref().and_then(|bound| Some((bound, bound.keys()?)));
+        let mut discarded = 0;
         let mut visit = |key: &[u8], value: &[u8]| -> SqlResult<()> {
             let view = RowView::new(value)?;
             for filter in &*self.key_filters {
@@ -90,9 +95,20 @@ impl RowReader {
                     return Ok(());
                 }
             }
+            let decode = |column: usize| column_of(self.columns[column], &self.codec, &view, key);
+            if let Some((bound, keys)) = &bound
+                && bound.rejects(keys, decode)?
+            {
+                discarded += 1;
+                return Ok(());
+            }
             each(key, value.len(), &view)
         };
-        cursor.visit(limit, &mut |key, value| visit(key, value).map_err(boxed)).map_err(read_error)
+        let visited = cursor.visit(limit, &mut |key, value| visit(key, value).map_err(boxed));
+        if let Some((bound, _)) = bound {
+            bound.count_discarded(discarded);
+        }
+        visited.map_err(read_error)
     }
 
     /// Calls `decode` for each row of a cursor's next batch.

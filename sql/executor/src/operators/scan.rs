@@ -29,6 +29,7 @@ use crate::operators::key_filter::KeyFilter;
 use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader};
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::pushed::{PushedFilter, PushedProgram};
+use crate::operators::top_bound::TopBound;
 use crate::operators::vector_search::Search;
 use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
@@ -56,6 +57,7 @@ pub struct ScanState {
     yielded: u64,
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
+    top_bound: Option<Arc<TopBound>>,
     groups: Vec<PartialGroup>,
     /// The number of input rows that were aggregated into `groups`.
     grouped: usize,
@@ -86,6 +88,7 @@ impl ScanState {
         self.yielded = 0;
         self.key_filters.clear();
         self.partial = None;
+        self.top_bound = None;
         self.groups.clear();
         self.held = None;
         self.search = None;
@@ -101,6 +104,13 @@ impl ScanState {
     pub fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
         if !self.started {
             self.partial = Some(Arc::clone(program));
+        }
+    }
+
+    /// Lets the scan discard the rows that a parent top-N has ruled out.
+    pub fn set_top_bound(&mut self, bound: &Arc<TopBound>) {
+        if !self.started {
+            self.top_bound = Some(Arc::clone(bound));
         }
     }
 
@@ -131,12 +141,16 @@ impl ScanState {
                 columns: scan.columns.as_slice().into(),
                 key_filters: Arc::default(),
                 partial: None,
+                top_bound: None,
             };
             self.prepared = Some(Prepared { reader, pushed: pushed.map(Arc::new) });
         }
         if let Some(prepared) = &mut self.prepared {
             prepared.reader.key_filters = std::mem::take(&mut self.key_filters).into();
             prepared.reader.partial = self.partial.take().filter(|_| scan.limit.is_none());
+            // A filter that runs after decoding must see every row, because it may be volatile.
+            let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
+            prepared.reader.top_bound = self.top_bound.take().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {
                 let (ranges, held) =
                     bitmap_ranges(scan, &bitmap.source, &prepared.reader.codec, context)?;

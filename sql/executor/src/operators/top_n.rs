@@ -2,6 +2,9 @@
 //!
 //! Whenever the buffer holds twice the limit, it is sorted and truncated. WITH TIES also keeps the
 //! rows equal to the last one. Rows that exceed the memory budget are spilled as sorted runs.
+//! A scan below the operator discards most rows itself, by a [`TopBound`].
+
+use std::sync::Arc;
 
 use planner::expression::{Expr, SortKey};
 use planner::plan::Plan;
@@ -10,6 +13,7 @@ use types::{Row, SqlResult};
 
 use super::limit::row_count;
 use super::sort::{Keyed, RowMerge, merge_runs, write_run};
+use super::top_bound::TopBound;
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
@@ -109,6 +113,18 @@ impl TopNState {
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
+    /// Gives the scan below this operator a bound, if the plan allows one.
+    fn push_bound(
+        &mut self,
+        input: &Plan,
+        keys: &[SortKey],
+        with_ties: bool,
+    ) -> Option<Arc<TopBound>> {
+        let bound = Arc::new(TopBound::new(input, keys, with_ties)?);
+        self.input.streamed_scan(input)?.set_top_bound(&bound);
+        Some(bound)
+    }
+
     fn collect(
         &mut self,
         input: &Plan,
@@ -131,6 +147,10 @@ impl TopNState {
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));
         }
+        let bound = match presorted {
+            0 => self.push_bound(input, keys, with_ties),
+            _ => None,
+        };
         'input: while let Some(batch) = self.input.next(input, context)? {
             for row in batch {
                 let key = order.keys(keys, &row, &scope)?;
@@ -158,6 +178,9 @@ impl TopNState {
                 if spills || rows.len() >= cut_at {
                     cut(&mut rows, &order, count, with_ties);
                     worst = count.checked_sub(1).and_then(|last| rows.get(last)).cloned().or(worst);
+                    if let (Some(bound), Some((_, row))) = (&bound, &worst) {
+                        bound.publish(row);
+                    }
                     if spills {
                         runs.push(write_run(&mut rows, &order, context)?);
                     }
@@ -167,6 +190,9 @@ impl TopNState {
                     cut_at = rows.len().max(count).saturating_mul(2).max(SMALLEST_CUT.get());
                 }
             }
+        }
+        if let Some(bound) = bound {
+            bound.report(context);
         }
         cut(&mut rows, &order, count, with_ties);
         if runs.is_empty() {

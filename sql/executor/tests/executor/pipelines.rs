@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::support::*;
 use executor::{Environment, Execution, RowCodec};
 use functions::FunctionDef;
-use planner::expression::Expr;
+use planner::expression::{Expr, SortKey};
 use planner::plan::{
     AggregateNode, HashJoin, JoinKind, Operator, Plan, Scan, ScanColumn, StatementKind,
 };
@@ -211,4 +211,53 @@ fn batch_with_too_many_matches_is_joined_by_the_statement() {
     let expected = vec![Datum::Int8(ids.sum()), Datum::Int8(500 * (0..4_400).sum::<i64>())];
     assert_eq!(shown(&found), shown(&[expected]));
     assert_eq!(counts[1..], [[19_500 + 500 * 4_400, 1, 0], [20_000, 1, 0]]);
+}
+
+fn top(input: Plan, keys: &[SortKey], limit: i32, with_ties: bool) -> Plan {
+    let width = input.columns.len();
+    let operator = Operator::TopN {
+        input: Box::new(input),
+        keys: keys.to_vec(),
+        presorted: 0,
+        limit: constant(limit),
+        offset: Some(constant(3)),
+        with_ties,
+    };
+    plan(operator, width)
+}
+
+#[test]
+fn top_n_over_scan_keeps_ties_and_their_order() {
+    let numbers = Numbers::new(BUDGET);
+    let key =
+        |index, descending, nulls_first| SortKey { descending, nulls_first, ..ascending(index) };
+    let orders = [
+        vec![key(1, false, false)],
+        vec![key(1, true, true)],
+        vec![key(2, true, false)],
+        vec![key(1, true, false), key(2, true, false)],
+    ];
+    for (number, keys) in orders.iter().enumerate() {
+        for (limit, with_ties) in [(10, false), (10, true), (900, false)] {
+            numbers.assert_same(&format!("{number} {limit} {with_ties}"), |source| {
+                top(source, keys, limit, with_ties)
+            });
+        }
+    }
+}
+
+#[test]
+fn rows_discarded_for_top_n_count_as_output_of_their_nodes() {
+    let build = |source| {
+        let expressions = vec![constant(7), column(0), column(1)];
+        let projected = plan(Operator::Project { input: Box::new(source), expressions }, 3);
+        top(projected, &[ascending(2)], 10, true)
+    };
+    // The small budget makes the top-N spill its ties.
+    for budget in [BUDGET, 32 << 10] {
+        let numbers = Numbers::new(budget);
+        numbers.assert_same(&format!("{budget}"), build);
+        let (_, counts) = numbers.run(build(numbers.scan()));
+        assert_eq!(counts[1..], [[20_000, 1, 0]; 2]);
+    }
 }

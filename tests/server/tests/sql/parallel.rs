@@ -87,3 +87,33 @@ async fn parallel_joins_match_serial_results() {
         assert_eq!(error.code().map(|code| code.code()), Some("22012"), "{failing}");
     }
 }
+
+#[tokio::test]
+async fn top_n_over_scan_matches_full_sort() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SETUP).await.expect("valid");
+    for workers in [0, 2] {
+        let setting = format!("set max_parallel_workers_per_gather = {workers}");
+        client.batch_execute(&setting).await.expect("valid");
+        for order in ["kind desc", "price desc", "big nulls first, at", "name, at desc", "kind + 1"]
+        {
+            let sorted = format!("select id, name from sold where not flag order by {order}");
+            let all = rows(&client, &sorted).await;
+            let top = rows(&client, &format!("{sorted} limit 20 offset 5")).await;
+            assert_eq!(top, all[5..25], "{order}");
+        }
+        let ties =
+            rows(&client, "select id from sold order by at fetch first 3 rows with ties").await;
+        assert_eq!(ties, rows(&client, "select id from sold where id % 400 = 0 order by id").await);
+    }
+    // A volatile filter is evaluated for every row, also for those that cannot be among the first.
+    client.batch_execute("create sequence calls").await.expect("valid");
+    rows(
+        &client,
+        "select id from sold where id <= 600 and nextval('calls') > 0 order by kind limit 1",
+    )
+    .await;
+    let calls = rows(&client, "select currval('calls') >= 600").await;
+    assert_eq!(calls, ["t"]);
+}

@@ -1,0 +1,106 @@
+//! The sort keys that a row must beat to enter a top-N, pushed down into a scan.
+//!
+//! The top-N publishes the keys of the last row that it would return so far. The scan's threads
+//! decode only the sort keys of a row, and discard it if it sorts later. The published row precedes
+//! all unread rows in scan order, and the bound only tightens. The scan therefore discards only
+//! rows that the top-N would discard itself, and ties keep their order.
+
+use std::cmp::Ordering;
+use std::sync::atomic::{self, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use planner::expression::{Expr, SortKey};
+use planner::plan::{Operator, Plan};
+use types::{Datum, SqlResult};
+
+use crate::context::Context;
+use crate::keys::{SortOrder, plain_columns};
+
+pub struct TopBound {
+    order: SortOrder,
+    /// The positions of the sort keys in the input of the top-N.
+    input_columns: Vec<usize>,
+    /// The positions of the sort keys in the output of the scan.
+    scan_columns: Vec<usize>,
+    with_ties: bool,
+    /// The addresses of the scan and of the projections above it.
+    nodes: Vec<usize>,
+    /// The sort keys of the last wanted row; `None` until the top-N has enough rows.
+    keys: Mutex<Option<Arc<[Datum]>>>,
+    discarded: AtomicU64,
+}
+
+impl TopBound {
+    /// Returns `None` unless the sort keys are plain columns of a scan, and no expression is
+    /// computed between the scan and the top-N.
+    pub fn new(input: &Plan, keys: &[SortKey], with_ties: bool) -> Option<TopBound> {
+        let column_of = |key: &SortKey| plain_columns(std::slice::from_ref(&key.expression))?.pop();
+        let input_columns: Vec<usize> = keys.iter().map(column_of).collect::<Option<_>>()?;
+        let (mut plan, mut scan_columns, mut nodes) = (input, input_columns.clone(), Vec::new());
+        while let Operator::Project { input, expressions } = &plan.operator {
+            let is_copy =
+                |value: &Expr| matches!(value, Expr::Column { .. } | Expr::Constant { .. });
+            if !expressions.iter().all(is_copy) {
+                return None;
+            }
+            for column in &mut scan_columns {
+                let Expr::Column { index, .. } = expressions.get(*column)? else { return None };
+                *column = *index;
+            }
+            nodes.push(std::ptr::from_ref(plan) as usize);
+            plan = input;
+        }
+        let Operator::Scan(scan) = &plan.operator else { return None };
+        nodes.push(std::ptr::from_ref(plan) as usize);
+        (scan.limit.is_none() && scan.nearest.is_none()).then(|| TopBound {
+            order: SortOrder::over_keys(keys),
+            input_columns,
+            scan_columns,
+            with_ties,
+            nodes,
+            keys: Mutex::new(None),
+            discarded: AtomicU64::new(0),
+        })
+    }
+
+    /// Makes `row`, an input row of the top-N, the bound.
+    pub fn publish(&self, row: &[Datum]) {
+        let keys = self.input_columns.iter().map(|&column| row[column].clone()).collect();
+        *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(keys);
+    }
+
+    /// The sort keys that were published last.
+    pub fn keys(&self) -> Option<Arc<[Datum]>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether the published `keys` rule out a scanned row. `decode` returns a column of that row,
+    /// and is called only until a sort key differs.
+    #[inline]
+    pub fn rejects(
+        &self,
+        keys: &[Datum],
+        decode: impl Fn(usize) -> SqlResult<Datum>,
+    ) -> SqlResult<bool> {
+        for (position, (&column, key)) in self.scan_columns.iter().zip(keys).enumerate() {
+            match self.order.compare_key(position, &decode(column)?, key) {
+                Ordering::Less => return Ok(false),
+                Ordering::Greater => return Ok(true),
+                Ordering::Equal => {}
+            }
+        }
+        Ok(!self.with_ties)
+    }
+
+    pub fn count_discarded(&self, rows: u64) {
+        self.discarded.fetch_add(rows, atomic::Ordering::Relaxed);
+    }
+
+    /// Counts the discarded rows in EXPLAIN ANALYZE as if they had reached the top-N.
+    pub fn report(&self, context: &Context) {
+        let rows = self.discarded.load(atomic::Ordering::Relaxed);
+        for &node in &self.nodes {
+            context.count_bypassed(node, rows, 0);
+        }
+    }
+}
