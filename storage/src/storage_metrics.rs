@@ -21,6 +21,10 @@ impl StorageMetrics {
         describe_counter!("quorate_storage_applied_transactions_total", "Transactions applied");
         describe_counter!("quorate_storage_written_bytes_total", "Bytes written to the engine");
         describe_counter!(
+            "quorate_storage_written_keys_total",
+            "Keys written to or removed from the engine"
+        );
+        describe_counter!(
             "quorate_storage_ingested_writes_total",
             "Writes that went straight to a storage file"
         );

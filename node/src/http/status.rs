@@ -382,6 +382,7 @@ async fn status_document(State(status): State<Arc<NodeStatus>>) -> Response {
 
 async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     status.process.collect();
+    metrics::counter!("quorate_allocations_total").absolute(limits::allocations());
     metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     let document = status.document();
     health_metrics::update(&status, &document);

@@ -122,6 +122,7 @@ pub struct DiskEngine {
     /// areas, which scans must then read too. The flag is set before the first long key is written.
     has_long_keys: AtomicBool,
     corruption: Arc<CorruptionLatch>,
+    written_keys: metrics::Counter,
 }
 
 impl DiskEngine {
@@ -176,6 +177,7 @@ impl DiskEngine {
                 full: AtomicBool::new(false),
                 preallocated: Mutex::default(),
                 memtables: Memtables::default(),
+                written_keys: metrics::counter!("quorate_storage_written_keys_total"),
             };
             engine.preallocate_journals();
             Ok(engine)
@@ -408,6 +410,7 @@ impl KvEngine for DiskEngine {
             self.journal_bytes.fetch_add(batch.size_bytes() as u64, Ordering::Relaxed);
             writes.commit().map_err(translate)
         })
+        .inspect(|()| self.written_keys.increment(batch.len() as u64))
         .map_err(|error| self.diagnose(error))
     }
 

@@ -36,7 +36,7 @@ impl DiskEngine {
         self.check_space(STREAM_BYTES.get() as u64)?;
         guarded(|| {
             let mut ingestion = self.tree.start_ingestion().map_err(translate)?;
-            let (mut bytes, mut long) = (0, WriteBatch::new());
+            let (mut keys, mut bytes, mut long) = (0, 0, WriteBatch::new());
             while bytes < STREAM_BYTES.get()
                 && let Some((key, value)) = pairs.next()?
             {
@@ -44,11 +44,13 @@ impl DiskEngine {
                     long.put(space, key, &[value]);
                     break;
                 }
+                keys += 1;
                 bytes += key.len() + value.len();
                 with_spaced_key(space, key, |key| ingestion.write(key, value))
                     .map_err(translate)?;
             }
             ingestion.finish().map_err(translate)?;
+            self.written_keys.increment(keys);
             if !long.is_empty() {
                 self.write(&long)?;
                 self.persist()?;

@@ -20,6 +20,7 @@ mod statistics;
 mod trimmed_fork;
 mod tutorial;
 mod versions;
+mod work_counters;
 
 /// The time limit for conditions that are expected to hold within seconds. It is generous because
 /// the machine may be busy.

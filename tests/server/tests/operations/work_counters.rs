@@ -1,0 +1,24 @@
+//! The counters of allocations and engine keys, which `cargo xtask bench counts` reads.
+
+use tests::connect::connect;
+use tests::server::metric;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+use crate::LIMIT;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inserted_rows_raise_the_counters_of_engine_keys_and_allocations() {
+    let server = Server::start(Options::adjudicators(1));
+    let client = connect(&server).await;
+    client.batch_execute("create table t (id int primary key)").await.expect("a table");
+    let read = |name| metric(&server, name).expect("the node exports the counter");
+    let (keys, allocations) = ("quorate_storage_written_keys_total", "quorate_allocations_total");
+    let (keys_before, allocations_before) = (read(keys), read(allocations));
+
+    client.batch_execute("insert into t select generate_series(1, 1000)").await.expect("rows");
+
+    let have_risen =
+        || read(keys) >= keys_before + 1_000.0 && read(allocations) > allocations_before;
+    assert!(poll(LIMIT, || have_risen().then_some(())).is_some());
+}
