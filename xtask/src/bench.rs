@@ -15,6 +15,8 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 pub enum Benchmark {
     /// Run the same pgbench workload on PostgreSQL and on Quorate, alternately, on this machine.
     VsPostgres(Forwarded),
+    /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
+    Counts(Forwarded),
     /// Measure the lag, overhead and memory use of backup, and the time to restore and to clone.
     Backup(Forwarded),
     /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or peers.
@@ -53,6 +55,7 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
     match benchmark {
         Benchmark::VsPostgres(forwarded) => forwarded.exec(program.arg("vs-postgres")),
+        Benchmark::Counts(forwarded) => forwarded.exec(program.arg("counts")),
         Benchmark::Backup(forwarded) => forwarded.exec(program.arg("backup")),
         Benchmark::Cluster(measurement) => measure_cluster(measurement, program.arg("cluster")),
     }

@@ -1,12 +1,13 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method. Progress
-//! goes to stderr, so that stdout holds only the report.
+//! [`versus_postgres`], [`counts`], [`backup`], [`cluster`] and [`peers`] each describe their
+//! method. Progress goes to stderr, so that stdout holds only the report.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
 mod cluster;
+mod counts;
 mod disk;
 mod peers;
 mod replicas;
@@ -23,6 +24,8 @@ use versus_postgres::exchange;
 enum Benchmark {
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
+    /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
+    Counts(counts::Options),
     /// Backup lag, overhead and memory, and the time to restore and to clone.
     Backup(backup::Options),
     /// Clusters on this machine: latency, failover, shards, standby, peers.
@@ -36,6 +39,7 @@ enum Benchmark {
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
         Benchmark::VsPostgres(options) => versus_postgres::run(&options),
+        Benchmark::Counts(options) => counts::run(&options),
         Benchmark::Backup(options) => backup::run(&options),
         Benchmark::Cluster(measurement) => cluster::run(&measurement),
         Benchmark::Exchange(options) => exchange::serve(&options),

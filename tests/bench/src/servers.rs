@@ -84,7 +84,7 @@ pub struct Target {
 
 /// Parses `/proc/PID/stat` into the CPU ticks, including those of exited children, and the parent's
 /// process id.
-fn times(stat: &str) -> Option<(u64, u32)> {
+pub fn times(stat: &str) -> Option<(u64, u32)> {
     // The program's name in parentheses may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11..15)?.iter().map(|ticks| ticks.parse::<u64>().ok());
@@ -222,6 +222,7 @@ pub struct QuorateServer {
     target: Target,
     /// The port for traffic between nodes.
     pub node_port: u16,
+    pub http_port: u16,
     command: Command,
     log: PathBuf,
     server: Server,
@@ -235,12 +236,12 @@ impl QuorateServer {
         directory: &Path,
         more: &[&str],
     ) -> Result<QuorateServer, String> {
-        let (port, node_port) = (free_port()?, free_port()?);
-        let mut command = node_command(program, directory, port, node_port)?;
+        let (port, node_port, http_port) = (free_port()?, free_port()?, free_port()?);
+        let mut command = node_command(program, directory, port, node_port, http_port);
         let log = directory.with_extension("log");
         let mut server = Server::spawn(command.args(more), &log, Signal::TERM)?;
         let target = Target::of(&mut server, "quorate", port, binaries)?;
-        Ok(QuorateServer { target, node_port, command, log, server })
+        Ok(QuorateServer { target, node_port, http_port, command, log, server })
     }
 
     pub fn kill(&mut self) {
@@ -265,14 +266,15 @@ fn node_command(
     data: &Path,
     sql_port: u16,
     node_port: u16,
-) -> Result<Command, String> {
+    http_port: u16,
+) -> Command {
     let address = |port: u16| format!("127.0.0.1:{port}");
     let mut command = Command::new(program);
     command.args(["start", "--insecure", "--data-dir"]).arg(data);
     command.args(["--sql-addr", &address(sql_port)]);
-    command.args(["--http-addr", &address(free_port()?)]);
+    command.args(["--http-addr", &address(http_port)]);
     command.args(["--node-addr", &address(node_port)]);
-    Ok(command)
+    command
 }
 
 #[cfg(test)]
