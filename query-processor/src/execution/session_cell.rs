@@ -87,6 +87,12 @@ struct Undo {
 }
 
 impl Inner {
+    /// The value of [`SessionCell::epoch`]. Both counters only grow, so their sum changes whenever
+    /// one of them does.
+    fn epoch(&self) -> u64 {
+        self.changed.0 + self.settings.epoch()
+    }
+
     /// Applies `assignment`, and returns the assignment that restores the previous value.
     fn assign(&mut self, assignment: Assignment) -> Assignment {
         match assignment {
@@ -117,6 +123,9 @@ pub struct SessionCell {
     server: Option<ServerInfo>,
     spilled_bytes: Arc<AtomicU64>,
     inner: Mutex<Inner>,
+    /// A copy of [`Inner::epoch`] that is read without the lock. [`SessionCell::change`] updates
+    /// it.
+    epoch: AtomicU64,
     requester: Mutex<Option<Requester>>,
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
@@ -137,14 +146,16 @@ impl SessionCell {
         reset.insert("session_authorization".to_owned(), state.session_user.clone());
         reset.entry("role".to_owned()).or_insert_with(|| "none".to_owned());
         reset.insert("is_superuser".to_owned(), if superuser { "on" } else { "off" }.to_owned());
+        let settings = Settings::new(state.settings.clone(), reset);
         SessionCell {
+            epoch: AtomicU64::new(settings.epoch()),
             database: state.database.clone(),
             mailbox,
             login: state.session_user_oid,
             server: state.server,
             spilled_bytes: Arc::default(),
             inner: Mutex::new(Inner {
-                settings: Settings::new(state.settings.clone(), reset),
+                settings,
                 undo: Vec::new(),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
                 notices: Vec::new(),
@@ -170,6 +181,14 @@ impl SessionCell {
             read_only_requested: AtomicBool::new(false),
             locks: OnceLock::new(),
         }
+    }
+
+    /// Applies a change that may affect the settings or `changed`, and publishes the new epoch.
+    fn change<T>(&self, apply: impl FnOnce(&mut Inner) -> T) -> T {
+        let mut inner = self.inner.lock();
+        let result = apply(&mut inner);
+        self.epoch.store(inner.epoch(), Ordering::Release);
+        result
     }
 
     /// Saves the session state into `state`, so that another query processor can take over the
@@ -254,7 +273,7 @@ impl SessionCell {
     /// Updates the settings that show whether the cluster is a standby. Must be called between
     /// transactions.
     pub fn set_standby(&self, is_standby: bool) {
-        self.inner.lock().settings.set_standby(is_standby);
+        self.change(|inner| inner.settings.set_standby(is_standby));
     }
 
     pub fn may_retry(&self) -> bool {
@@ -278,7 +297,7 @@ impl SessionCell {
 
     /// As [`SessionCell::set`], for the current role.
     pub fn set_current_user(&self, oid: Oid, name: &str, local: bool) {
-        self.inner.lock().set(Assignment::Role(oid, name.into()), local);
+        self.change(|inner| inner.set(Assignment::Role(oid, name.into()), local));
     }
 
     pub fn with_settings<T>(&self, read: impl FnOnce(&Settings) -> T) -> T {
@@ -327,36 +346,38 @@ impl SessionCell {
 
     /// Sets a validated parameter. A rollback undoes it; with `local`, so does a commit.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
-        let mut inner = self.inner.lock();
-        // Changing a `default_transaction_*` setting must not affect the open transaction. So set
-        // the matching `transaction_*` setting to its current value for the rest of the
-        // transaction, and SHOW still reports that value.
-        if let Some(mode) = mode_defaulted_by(name) {
-            let current = inner.settings.get(mode).map(str::to_owned);
-            inner.set(Assignment::Setting(mode.to_owned(), current), true);
-        }
-        inner.set(Assignment::Setting(name.to_owned(), value), local);
+        self.change(|inner| {
+            // Changing a `default_transaction_*` setting must not affect the open transaction. So
+            // set the matching `transaction_*` setting to its current value for the rest of the
+            // transaction, and SHOW still reports that value.
+            if let Some(mode) = mode_defaulted_by(name) {
+                let current = inner.settings.get(mode).map(str::to_owned);
+                inner.set(Assignment::Setting(mode.to_owned(), current), true);
+            }
+            inner.set(Assignment::Setting(name.to_owned(), value), local);
+        });
     }
 
     /// Sets a validated parameter without an undo record. Returns the previous value, which the
     /// caller must restore.
     pub fn put_setting(&self, name: &str, value: Option<String>) -> Option<String> {
-        self.inner.lock().settings.put(name, value)
+        self.change(|inner| inner.settings.put(name, value))
     }
 
     /// Restores the setting `name` when a function with a SET clause returns. `mark` is the
     /// position in the undo log at the function's start. A SET LOCAL of that setting inside the
     /// function is undone too, but a plain SET stays in effect.
     pub fn restore_setting(&self, name: &str, before: Option<String>, mark: usize) {
-        let mut inner = self.inner.lock();
         let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
-        let mark = mark.min(inner.undo.len());
-        let after_commit =
-            inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.after_commit).last();
-        inner.settings.put(name, before);
-        if let Some(assignment) = after_commit {
-            inner.set(assignment, false);
-        }
+        self.change(|inner| {
+            let mark = mark.min(inner.undo.len());
+            let after_commit =
+                inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.after_commit).last();
+            inner.settings.put(name, before);
+            if let Some(assignment) = after_commit {
+                inner.set(assignment, false);
+            }
+        });
     }
 
     /// The number of setting changes so far in this transaction. Passing it to
@@ -367,11 +388,12 @@ impl SessionCell {
 
     /// Undoes the setting changes made after `mark`.
     pub fn undo_settings(&self, mark: usize) {
-        let mut inner = self.inner.lock();
-        while inner.undo.len() > mark {
-            let undo = inner.undo.pop().expect("longer than the mark");
-            inner.assign(undo.before);
-        }
+        self.change(|inner| {
+            while inner.undo.len() > mark {
+                let undo = inner.undo.pop().expect("longer than the mark");
+                inner.assign(undo.before);
+            }
+        });
     }
 
     /// Sets the channel on which functions send requests to the connection task.
@@ -384,9 +406,10 @@ impl SessionCell {
     }
 
     pub fn set_changed(&self, changed: FunctionChange) {
-        let mut inner = self.inner.lock();
-        inner.changed.0 += 1;
-        inner.changed.1 = Some(changed);
+        self.change(|inner| {
+            inner.changed.0 += 1;
+            inner.changed.1 = Some(changed);
+        });
     }
 
     /// The number of times that statements inside functions have changed the session's catalog or
@@ -395,11 +418,11 @@ impl SessionCell {
         self.inner.lock().changed.0
     }
 
-    /// Returns [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`], read under one
-    /// lock.
-    pub fn epochs(&self) -> (u64, u64) {
-        let inner = self.inner.lock();
-        (inner.changed.0, inner.settings.epoch())
+    /// The sum of [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`], read without a
+    /// lock. It changes whenever one of them does.
+    #[inline]
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
     }
 
     pub fn changed(&self) -> (u64, Option<FunctionChange>) {
@@ -409,20 +432,21 @@ impl SessionCell {
     /// Reverts settings at the end of a transaction. SET LOCAL changes are always undone, and other
     /// changes are undone unless the transaction `committed`.
     pub fn transaction_ended(&self, committed: bool) {
-        let mut inner = self.inner.lock();
-        inner.changed.1 = None;
-        inner.settings.formats().sent_tids.transaction_ended();
-        let undo = std::mem::take(&mut inner.undo);
-        // Undo all setting changes of the transaction. If it committed, then reapply in order those
-        // that were not SET LOCAL.
-        let mut kept = Vec::new();
-        for entry in undo.into_iter().rev() {
-            inner.assign(entry.before);
-            kept.extend(entry.after_commit.filter(|_| committed));
-        }
-        for assignment in kept.into_iter().rev() {
-            inner.assign(assignment);
-        }
+        self.change(|inner| {
+            inner.changed.1 = None;
+            inner.settings.formats().sent_tids.transaction_ended();
+            let undo = std::mem::take(&mut inner.undo);
+            // Undo all setting changes of the transaction. If it committed, then reapply in order
+            // those that were not SET LOCAL.
+            let mut kept = Vec::new();
+            for entry in undo.into_iter().rev() {
+                inner.assign(entry.before);
+                kept.extend(entry.after_commit.filter(|_| committed));
+            }
+            for assignment in kept.into_iter().rev() {
+                inner.assign(assignment);
+            }
+        });
     }
 
     pub fn notice(&self, notice: SqlError) {
@@ -580,6 +604,26 @@ mod tests {
         cell.set("work_mem", Some("4096".to_owned()), false);
         cell.transaction_ended(false);
         assert_eq!(shown(&cell), "1MB");
+    }
+
+    #[test]
+    fn epoch_follows_every_change_of_a_setting() {
+        let cell = cell();
+        let value = || Some("1024".to_owned());
+        let changes: [&dyn Fn(); 7] = [
+            &|| cell.set("work_mem", value(), false),
+            &|| cell.undo_settings(0),
+            &|| drop(cell.put_setting("work_mem", value())),
+            &|| cell.restore_setting("work_mem", None, 0),
+            &|| cell.set("work_mem", value(), true),
+            &|| cell.transaction_ended(true),
+            &|| cell.set_standby(true),
+        ];
+        assert_eq!(cell.epoch(), cell.settings_epoch());
+        for change in changes {
+            change();
+            assert_eq!(cell.epoch(), cell.settings_epoch());
+        }
     }
 
     #[test]

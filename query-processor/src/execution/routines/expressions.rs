@@ -21,7 +21,8 @@ pub struct SimpleExpression {
     /// element to append, not the whole array.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
-    settings_epoch: u64,
+    /// The session's epoch for which `environment` is current.
+    epoch: u64,
 }
 
 /// The expression of a query that has one column and no FROM.
@@ -47,14 +48,17 @@ fn appended(expression: &Expr) -> Option<(usize, &Expr)> {
 impl SimpleExpression {
     /// Wraps a plan that is a single expression, for direct evaluation. `None` if the plan needs
     /// the executor.
-    pub fn new(plan: Arc<Statement>, environment: Arc<StatementEnvironment>) -> Option<Self> {
+    pub fn new(
+        plan: Arc<Statement>,
+        environment: Arc<StatementEnvironment>,
+        epoch: u64,
+    ) -> Option<Self> {
         let is_simple = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty()
             && plan.ctes.is_empty()
             && !planner::walk::has_subplan(only_expression(&plan)?);
-        let settings_epoch = environment.session.settings_epoch();
-        is_simple.then(|| SimpleExpression { plan, is_element: false, environment, settings_epoch })
+        is_simple.then(|| SimpleExpression { plan, is_element: false, environment, epoch })
     }
 
     fn expression(&self) -> &Expr {
@@ -85,7 +89,7 @@ impl Expression for SimpleExpression {
     }
 
     fn is_current(&self) -> bool {
-        self.environment.session.epochs() == (self.environment.change_epoch(), self.settings_epoch)
+        self.environment.session.epoch() == self.epoch
     }
 
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {

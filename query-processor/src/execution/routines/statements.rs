@@ -54,8 +54,8 @@ pub enum Source<'a> {
 
 /// Runs the SQL statements of one function call.
 pub struct Call {
-    /// The environment of the function's statements, and the session's `settings_epoch` when that
-    /// environment was created.
+    /// The environment of the function's statements, and the session's epoch for which that
+    /// environment is current.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
@@ -88,7 +88,9 @@ impl Call {
         volatile: bool,
         conflicts: VariableConflict,
     ) -> Call {
-        let epoch = environment.session.settings_epoch();
+        // The environment's own `change_epoch` may be behind the session's. The first statement
+        // then replaces the environment.
+        let epoch = environment.change_epoch() + environment.session.settings_epoch();
         Call {
             environment: Mutex::new((environment, epoch)),
             volatile,
@@ -129,14 +131,18 @@ impl Call {
 
     /// The environment of the next statement, with the current catalog, transaction and settings.
     pub fn environment(&self) -> Arc<StatementEnvironment> {
-        let (environment, settings_epoch) = &mut *self.environment.lock();
-        let epochs = (environment.session.change_epoch(), environment.session.settings_epoch());
-        if epochs != (environment.change_epoch(), *settings_epoch) {
+        self.environment_with_epoch().0
+    }
+
+    fn environment_with_epoch(&self) -> (Arc<StatementEnvironment>, u64) {
+        let (environment, known) = &mut *self.environment.lock();
+        let epoch = environment.session.epoch();
+        if epoch != *known {
             self.plans.lock().clear();
             self.casts.lock().clear();
-            (*environment, *settings_epoch) = (Arc::new(environment.again()), epochs.1);
+            (*environment, *known) = (Arc::new(environment.again()), epoch);
         }
-        Arc::clone(environment)
+        (Arc::clone(environment), epoch)
     }
 
     pub(super) fn is_volatile(&self) -> bool {
@@ -474,11 +480,11 @@ impl Host for Call {
         sql: &str,
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
-        let environment = self.environment();
+        let (environment, epoch) = self.environment_with_epoch();
         let planned =
             self.plan(Source::Text(&with_escapes(&environment.session, sql)), variables)?;
         let Planned::Rows(plan) = planned else { return Ok(None) };
-        Ok(SimpleExpression::new(plan, environment).map(|simple| Box::new(simple) as Box<_>))
+        Ok(SimpleExpression::new(plan, environment, epoch).map(|simple| Box::new(simple) as Box<_>))
     }
 
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>> {
