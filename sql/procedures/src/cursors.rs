@@ -5,15 +5,15 @@ use std::sync::Arc;
 use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
 use crate::host::{NewCursor, Rows};
-use crate::interpreter::{Flow, Interpreter, error};
-use crate::tree::{Cursor, CursorArguments, Direction, Kind, Opened, Source, Statement, Step};
+use crate::interpreter::{Flow, Interpreter, error, in_statement};
+use crate::tree::{Cursor, CursorArguments, Direction, Kind, Opened, Source, Sql, Statement, Step};
 
 impl Cursor {
     /// The arguments in the order of the parameters, or the message of a syntax error.
     pub(crate) fn ordered<'a>(
         &self,
         arguments: &'a CursorArguments,
-    ) -> Result<Vec<&'a str>, String> {
+    ) -> Result<Vec<&'a Sql>, String> {
         let cursor = format!("cursor \"{}\"", self.name);
         let mut values = vec![None; self.parameters.len()];
         for (mut position, (name, value)) in arguments.iter().enumerate() {
@@ -25,14 +25,14 @@ impl Cursor {
             let slot = values
                 .get_mut(position)
                 .ok_or_else(|| format!("too many arguments for {cursor}"))?;
-            if slot.replace(value.as_str()).is_some() {
+            if slot.replace(value).is_some() {
                 let name = &self.parameters[position].0;
                 return Err(format!(
                     "value for parameter \"{name}\" of {cursor} specified more than once"
                 ));
             }
         }
-        let values: Option<Vec<&str>> = values.into_iter().collect();
+        let values: Option<Vec<&Sql>> = values.into_iter().collect();
         values.ok_or_else(|| format!("not enough arguments for {cursor}"))
     }
 }
@@ -58,7 +58,7 @@ impl Interpreter<'_> {
     /// The name of the cursor that a variable holds.
     fn cursor_name(&self, path: &[String]) -> SqlResult<String> {
         let index = self.cursor_variable(path)?;
-        match &self.variables[index].value {
+        match &self.values[index] {
             Datum::Text(name) => Ok(name.to_string()),
             _ => Err(error(
                 "22004",
@@ -81,7 +81,7 @@ impl Interpreter<'_> {
             }
             Opened::Query { source, scrolls } => {
                 let (rows, tables) = match source {
-                    Source::Sql(text) => self.keyed(text)?,
+                    Source::Sql(sql) => self.keyed(sql.text())?,
                     Source::Dynamic(_) => (self.source(source)?, Vec::new()),
                 };
                 let query = source.text().to_owned();
@@ -95,7 +95,7 @@ impl Interpreter<'_> {
         if opened.rows.columns.is_empty() {
             return Err(error("42P11", "cannot open a statement that returns no rows as cursor"));
         }
-        opened.name = match &self.variables[index].value {
+        opened.name = match &self.values[index] {
             Datum::Text(name) => Some(name.to_string()),
             _ => None,
         };
@@ -103,7 +103,7 @@ impl Interpreter<'_> {
             self.variables[index].require_assignable()?;
         }
         let name = self.host.open_cursor(opened)?;
-        self.variables[index].value = Datum::text(name);
+        self.values[index] = Datum::text(name);
         Ok(())
     }
 
@@ -122,7 +122,7 @@ impl Interpreter<'_> {
             self.push(name, Some(cursor.name.clone()), ty, value);
         }
         let result = self.keyed(&cursor.query);
-        self.variables.truncate(outer);
+        self.truncate_variables(outer);
         let (rows, tables) = result?;
         let query = cursor.query.clone();
         Ok(NewCursor { name: None, query, scrolls: cursor.scrolls, rows, tables })
@@ -131,10 +131,13 @@ impl Interpreter<'_> {
     /// Runs a cursor's query. If possible, the result includes the row keys that `WHERE CURRENT OF`
     /// needs.
     fn keyed(&self, text: &str) -> SqlResult<(Rows, Vec<Oid>)> {
-        match self.host.with_row_keys(text, &self.bindings()) {
-            Some((keyed, tables)) => Ok((self.sql(&keyed, usize::MAX)?, tables)),
-            None => Ok((self.sql(text, usize::MAX)?, Vec::new())),
-        }
+        let scope = self.scope();
+        let keyed = self.host.with_row_keys(text, &scope.bindings);
+        let text = keyed.as_ref().map_or(text, |(keyed, _)| keyed.as_str());
+        let rows = self.host.query(text, &scope.bindings, self.parameters(&scope), usize::MAX);
+        let rows =
+            rows.map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))?;
+        Ok((rows, keyed.map(|(_, tables)| tables).unwrap_or_default()))
     }
 
     pub(crate) fn fetch(
@@ -184,19 +187,19 @@ impl Interpreter<'_> {
             ));
         };
         let opened = self.rows_of(&bound, arguments)?;
-        let before = self.variables[index].value.clone();
+        let before = self.values[index].clone();
         self.open_as(index, opened)?;
-        let Datum::Text(name) = self.variables[index].value.clone() else {
+        let Datum::Text(name) = self.values[index].clone() else {
             return Ok(Flow::Next);
         };
         let outer = self.variables.len();
         self.push(variable, label.clone(), SqlType::new(oid::RECORD), Datum::Null);
         self.variables[outer].is_record = true;
         let ended = self.run_cursor_loop(&name, variable, label.as_ref(), body);
-        self.variables.truncate(outer);
+        self.truncate_variables(outer);
         let (flow, any) = ended?;
         self.host.close_cursor(&name)?;
-        self.variables[index].value = before;
+        self.values[index] = before;
         self.found = any;
         Ok(flow)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
 use crate::interpreter::{Interpreter, error};
-use crate::tree::Part;
+use crate::tree::{Part, Sql};
 
 const SUBSCRIPT_ERROR: &str = "2202E";
 /// PostgreSQL's limit on the number of elements in an array.
@@ -194,9 +194,7 @@ impl Interpreter<'_> {
             && self.host.element_type(ty.oid) != 0
     }
 
-    /// Assigns an array element in place. [`Interpreter::is_element_of`] must be true. `parts` must
-    /// be borrowed from the running block, because prepared expressions are cached by the address
-    /// of their text.
+    /// Assigns an array element in place. [`Interpreter::is_element_of`] must be true.
     pub(crate) fn assign_in_place(
         &mut self,
         index: usize,
@@ -206,8 +204,8 @@ impl Interpreter<'_> {
         let variable = &self.variables[index];
         variable.require_assignable()?;
         let mut subscripts = Vec::new();
-        for text in leading_subscripts(parts) {
-            let (value, given) = self.evaluate_in_body(text)?;
+        for subscript in leading_subscripts(parts) {
+            let (value, given) = self.evaluate_in_body(subscript)?;
             subscripts.push(not_null(self.host.coerce(
                 value,
                 given.oid,
@@ -216,12 +214,12 @@ impl Interpreter<'_> {
         }
         let element = self.host.element_type(variable.ty.oid);
         let element_type = SqlType::with_modifier(element, variable.ty.modifier);
-        let before = element_at(&variable.value, &subscripts);
+        let before = element_at(&self.values[index], &subscripts);
         let value = self.replaced(&before, element_type, &parts[subscripts.len()..], new)?;
-        set_element(&mut self.variables[index].value, element, &subscripts, value)
+        set_element(&mut self.values[index], element, &subscripts, value)
     }
 
-    fn subscript(&self, text: Option<&String>) -> SqlResult<Option<i32>> {
+    fn subscript(&self, text: Option<&Sql>) -> SqlResult<Option<i32>> {
         let Some(text) = text else { return Ok(None) };
         not_null(self.evaluate_as(text, SqlType::new(oid::INT4))?).map(Some)
     }
@@ -234,7 +232,7 @@ fn not_null(subscript: Datum) -> SqlResult<i32> {
     }
 }
 
-fn leading_subscripts(parts: &[Part]) -> impl Iterator<Item = &String> {
+fn leading_subscripts(parts: &[Part]) -> impl Iterator<Item = &Sql> {
     parts.iter().map_while(|part| if let Part::Index(text) = part { Some(text) } else { None })
 }
 

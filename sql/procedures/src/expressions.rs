@@ -1,141 +1,185 @@
-//! The fast path for simple expressions: each is prepared once, then evaluated with only the
-//! variables that it reads.
+//! The fast path for simple expressions: each is prepared once per call, then evaluated directly
+//! over the values of the variables.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use types::{Datum, SqlResult, SqlType};
 
 use crate::elements::append;
 use crate::host::Expression;
 use crate::interpreter::Interpreter;
-use crate::tree::Part;
-use crate::variables::Slot;
+use crate::scopes::{Scope, Slot};
+use crate::tree::{Part, Sql};
 
-/// Prepared expressions, keyed by the address of their text in the function body. The address
-/// identifies one place in the body, and so also the variables in scope. `None` marks an expression
-/// that must run as a statement.
+/// What one call has resolved for one expression or SQL statement of the body.
 #[derive(Default)]
-pub(crate) struct PreparedExpressions<'a>(RefCell<BTreeMap<usize, Option<Prepared<'a>>>>);
+pub(crate) struct Site<'a> {
+    /// The scope of the previous execution.
+    pub scope: RefCell<Option<Arc<Scope>>>,
+    preparation: RefCell<Preparation<'a>>,
+    /// The variable that an assignment sets as a whole. It is known after the first execution.
+    target: Option<usize>,
+}
+
+#[derive(Default)]
+enum Preparation<'a> {
+    #[default]
+    Pending,
+    /// The expression must run as a statement.
+    Statement,
+    Simple(Box<Prepared<'a>>),
+}
 
 struct Prepared<'a> {
     expression: Box<dyn Expression + 'a>,
     result_type: SqlType,
     inputs: Vec<Input>,
-    /// A reusable buffer for the input values, indexed by binding. All entries are NULL between
-    /// evaluations.
-    values: Vec<Datum>,
-    /// The variable that receives the result, unless that variable is a record or NOT NULL.
-    target: Option<usize>,
-    /// Set if the statement is `a := a || x` or `a := array_append(a, x)`. Holds the index of the
-    /// variable `a`, and the expression `x`.
-    append: Option<(usize, Box<dyn Expression>)>,
+    /// The parameters of an expression that reads a field, an alias or FOUND, which are not in
+    /// [`Interpreter::values`]. The inputs are copied here for one evaluation.
+    buffer: Option<RefCell<Vec<Datum>>>,
+    /// The expression `x`, if the statement is `a := a || x` or `a := array_append(a, x)`.
+    appended: Option<Box<dyn Expression>>,
 }
 
 /// A variable or field that an expression reads, with its name and type at preparation. Assigning a
 /// record can change both, which invalidates the expression.
 struct Input {
-    position: usize,
+    parameter: usize,
     slot: Slot,
+    /// The name of a field; empty for a variable.
     name: String,
     ty: SqlType,
 }
 
-impl<'a> Interpreter<'a> {
-    /// Like [`Interpreter::evaluate`], but caches the prepared expression. `text` must be borrowed
-    /// from the running block, because its address is the cache key.
-    pub(crate) fn evaluate_in_body(&self, text: &str) -> SqlResult<(Datum, SqlType)> {
-        let address = text.as_ptr().addr();
-        let mut known = self.prepared.0.borrow_mut();
-        match known.get_mut(&address) {
-            Some(Some(prepared)) if self.is_valid(prepared) => return self.evaluate_with(prepared),
-            Some(None) => return self.evaluate(text),
-            Some(Some(_)) | None => {}
+impl Input {
+    /// The variable that the input reads as a whole.
+    fn variable(&self) -> Option<usize> {
+        match self.slot {
+            Slot::Variable { index, .. } => Some(index),
+            Slot::Found | Slot::Field { .. } => None,
         }
-        // If preparation fails, run the expression as a statement, which reports the full error or
-        // succeeds with a newer catalog.
-        let Ok(prepared) = self.prepare(text) else { return self.evaluate(text) };
-        let entry = known.entry(address).or_default();
-        *entry = prepared;
-        match entry {
-            Some(prepared) => self.evaluate_with(prepared),
-            None => self.evaluate(text),
+    }
+}
+
+impl<'a> Interpreter<'a> {
+    /// Like [`Interpreter::evaluate`], but evaluates a simple expression without a statement.
+    pub(crate) fn evaluate_in_body(&self, sql: &Sql) -> SqlResult<(Datum, SqlType)> {
+        let mut preparation = self.sites[sql.number].preparation.borrow_mut();
+        let is_current = match &*preparation {
+            Preparation::Pending => false,
+            Preparation::Statement => true,
+            Preparation::Simple(prepared) => self.is_valid(prepared),
+        };
+        if !is_current {
+            // If preparation fails, run the expression as a statement, which reports the full error
+            // or succeeds with a newer catalog.
+            *preparation = self.prepare(sql).unwrap_or_default();
+        }
+        match &*preparation {
+            Preparation::Simple(prepared) => {
+                Ok((self.value_of(&*prepared.expression, prepared)?, prepared.result_type))
+            }
+            Preparation::Pending | Preparation::Statement => self.evaluate(sql),
         }
     }
 
-    /// Runs an assignment. After its first execution, an assignment to a plain variable needs no
+    /// Runs an assignment. After its first execution, an assignment to a whole variable needs no
     /// lookup by name.
+    #[inline]
     pub(crate) fn assign_in_body(
         &mut self,
         path: &[String],
         parts: &[Part],
-        text: &str,
+        sql: &Sql,
     ) -> SqlResult<()> {
-        let (address, mut known) = (text.as_ptr().addr(), self.prepared.0.borrow_mut());
-        if let Some(Some(prepared)) = known.get_mut(&address)
-            && let Some((index, element)) = &prepared.append
-            && matches!(&self.variables[*index].value, Datum::Array(array) if array.dimensions.len() == 1)
+        let site = &self.sites[sql.number];
+        if let Some(index) = site.target
+            && let Preparation::Simple(prepared) = &*site.preparation.borrow()
             && self.is_valid(prepared)
         {
-            let value = self.run_with(&**element, &prepared.inputs, &mut prepared.values)?;
-            let Datum::Array(array) = &mut self.variables[*index].value else {
-                unreachable!("an expression assigns to no variable")
-            };
-            return append(array, value);
+            if let Some(element) = &prepared.appended
+                && matches!(&self.values[index], Datum::Array(array) if array.dimensions.len() == 1)
+            {
+                let value = self.value_of(&**element, prepared)?;
+                let Datum::Array(array) = &mut self.values[index] else {
+                    unreachable!("an expression assigns to no variable")
+                };
+                return append(array, value);
+            }
+            let variable = &self.variables[index];
+            if !variable.is_record
+                && !variable.not_null
+                && variable.ty == SqlType::new(prepared.result_type.oid)
+            {
+                self.values[index] = self.value_of(&*prepared.expression, prepared)?;
+                return Ok(());
+            }
         }
-        if let Some(Some(prepared)) = known.get_mut(&address)
-            && let Some(index) = prepared.target
-            && self.variables[index].ty == SqlType::new(prepared.result_type.oid)
-            && self.is_valid(prepared)
-        {
-            self.variables[index].value = self.value_of(prepared)?;
+        self.assign_with_checks(path, parts, sql)
+    }
+
+    /// Runs an assignment that may have to find its target, prepare its expression, or check or
+    /// convert its value.
+    fn assign_with_checks(&mut self, path: &[String], parts: &[Part], sql: &Sql) -> SqlResult<()> {
+        let (value, ty) = self.evaluate_in_body(sql)?;
+        if let Some(index) = self.sites[sql.number].target {
+            self.store(index, value, ty)?;
+            self.set_target(sql, index);
             return Ok(());
         }
-        drop(known);
-        let (value, ty) = self.evaluate_in_body(text)?;
         let named = self.find(path).filter(|(_, fields)| fields.is_empty()).map(|(index, _)| index);
         if let Some(index) = named.filter(|index| self.is_element_of(*index, parts)) {
             return self.assign_in_place(index, parts, (value, ty));
         }
         self.assign_part(path, parts, value, ty)?;
-        if let Some(index) = named.filter(|_| parts.is_empty())
-            && let Some(Some(prepared)) = self.prepared.0.get_mut().get_mut(&address)
-        {
-            let variable = &self.variables[index];
-            prepared.target = (!variable.is_record && !variable.not_null).then_some(index);
-            let is_target = |position: usize| {
-                let input = prepared.inputs.iter().find(|input| input.position == position);
-                matches!(input, Some(Input { slot: Slot::Variable { index: read, .. }, .. }) if *read == index)
-            };
-            let appended = prepared.expression.as_append().filter(|(position, _)| {
-                is_target(*position) && variable.ty == SqlType::new(ty.oid)
-            });
-            prepared.append = appended.map(|(_, element)| (index, element));
+        if let Some(index) = named.filter(|_| parts.is_empty()) {
+            self.set_target(sql, index);
         }
         Ok(())
     }
 
-    fn prepare(&self, text: &str) -> SqlResult<Option<Prepared<'a>>> {
-        let (slots, bindings) = (self.slots(), self.bindings());
-        let Some(expression) = self.host.prepare(&format!("SELECT {text}"), &bindings)? else {
-            return Ok(None);
-        };
-        let input = |position: usize| {
-            let (name, ty) = (bindings[position].name.clone(), bindings[position].ty);
-            Input { position, slot: slots[position], name, ty }
-        };
-        let inputs = expression.inputs().into_iter().map(input).collect();
-        let result_type = expression.result_type();
-        Ok(Some(Prepared {
-            expression,
-            result_type,
-            inputs,
-            values: vec![Datum::Null; slots.len()],
-            target: None,
-            append: None,
-        }))
+    /// Records that `sql` has been assigned to the variable `index`, and whether it appends to that
+    /// variable.
+    fn set_target(&mut self, sql: &Sql, index: usize) {
+        let site = &mut self.sites[sql.number];
+        site.target = Some(index);
+        let Preparation::Simple(prepared) = site.preparation.get_mut() else { return };
+        let appended = prepared.expression.as_append().filter(|(parameter, _)| {
+            let input = prepared.inputs.iter().find(|input| input.parameter == *parameter);
+            input.and_then(Input::variable) == Some(index)
+                && self.variables[index].ty == SqlType::new(prepared.result_type.oid)
+        });
+        prepared.appended = appended.map(|(_, element)| element);
     }
 
+    fn prepare(&self, sql: &Sql) -> SqlResult<Preparation<'a>> {
+        let scope = self.scope_of(sql);
+        let prepared = self.host.prepare(sql.statement(), scope.id_of(sql), &scope.bindings)?;
+        let Some(expression) = prepared else { return Ok(Preparation::Statement) };
+        let input = |parameter: usize| {
+            let slot = scope.slots[parameter];
+            let (name, ty) = match slot {
+                Slot::Found => (String::new(), SqlType::new(types::oid::BOOL)),
+                Slot::Variable { index, .. } => (String::new(), self.variables[index].ty),
+                Slot::Field { index, field, .. } => {
+                    self.variables[index].fields.as_deref().unwrap_or_default()[field].clone()
+                }
+            };
+            Input { parameter, slot, name, ty }
+        };
+        let inputs: Vec<Input> = expression.inputs().into_iter().map(input).collect();
+        let is_direct = inputs.iter().all(|input| input.variable() == Some(input.parameter));
+        Ok(Preparation::Simple(Box::new(Prepared {
+            result_type: expression.result_type(),
+            expression,
+            inputs,
+            buffer: (!is_direct).then(|| RefCell::new(vec![Datum::Null; scope.slots.len()])),
+            appended: None,
+        })))
+    }
+
+    #[inline]
     fn is_valid(&self, prepared: &Prepared<'_>) -> bool {
         let is_unchanged = |input: &Input| match input.slot {
             Slot::Found => true,
@@ -148,28 +192,29 @@ impl<'a> Interpreter<'a> {
         prepared.inputs.iter().all(is_unchanged) && prepared.expression.is_current()
     }
 
-    fn evaluate_with(&self, prepared: &mut Prepared<'_>) -> SqlResult<(Datum, SqlType)> {
-        Ok((self.value_of(prepared)?, prepared.result_type))
+    /// Evaluates `expression`, which is the expression of `prepared` or a part of it.
+    #[inline]
+    fn value_of(&self, expression: &dyn Expression, prepared: &Prepared<'_>) -> SqlResult<Datum> {
+        match &prepared.buffer {
+            None => expression.evaluate(&self.values),
+            Some(buffer) => self.value_with(expression, &prepared.inputs, &mut buffer.borrow_mut()),
+        }
     }
 
-    #[inline]
-    fn value_of(&self, prepared: &mut Prepared<'_>) -> SqlResult<Datum> {
-        self.run_with(&*prepared.expression, &prepared.inputs, &mut prepared.values)
-    }
-
-    #[inline]
-    fn run_with(
+    /// Evaluates `expression` over copies of its inputs. The copies are dropped afterwards, because
+    /// an array is changed in place only while it is not shared.
+    fn value_with(
         &self,
         expression: &dyn Expression,
         inputs: &[Input],
-        values: &mut [Datum],
+        buffer: &mut [Datum],
     ) -> SqlResult<Datum> {
         for input in inputs {
-            values[input.position] = self.value_in(input.slot);
+            buffer[input.parameter] = self.value_in(input.slot);
         }
-        let value = expression.evaluate(values);
+        let value = expression.evaluate(buffer);
         for input in inputs {
-            values[input.position] = Datum::Null;
+            buffer[input.parameter] = Datum::Null;
         }
         value
     }

@@ -4,7 +4,8 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType};
 
 use crate::tree::Direction;
 
-/// A variable that a SQL statement can refer to.
+/// A variable that a SQL statement can refer to. In a list of bindings, a later one hides an
+/// earlier one of the same name.
 #[derive(Clone, Debug)]
 pub struct Binding {
     /// The names that may qualify the variable, as in `label.name`.
@@ -13,7 +14,17 @@ pub struct Binding {
     pub bare: bool,
     pub name: String,
     pub ty: SqlType,
-    pub value: Datum,
+    /// The position of the variable's value among the statement's parameters. A list of bindings
+    /// uses each position below its length once.
+    pub parameter: usize,
+}
+
+/// Identifies a statement of a function's body together with the names and types of its variables.
+/// Executions with the same id can share a plan, among the calls that share one [`crate::Scopes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct StatementId {
+    pub(crate) statement: usize,
+    pub(crate) scope: usize,
 }
 
 /// The kind of a statement, which determines how INTO and FOUND behave.
@@ -62,8 +73,7 @@ pub struct NewCursor {
 /// An expression that reads no table and calls no user-defined function, so it needs no statement
 /// of its own.
 pub trait Expression {
-    /// The positions, in the list of variable bindings, of the variables that this expression
-    /// reads.
+    /// The parameters that this expression reads.
     fn inputs(&self) -> Vec<usize>;
 
     fn result_type(&self) -> SqlType;
@@ -71,11 +81,11 @@ pub trait Expression {
     /// Whether the catalog, the transaction and the settings are unchanged since preparation.
     fn is_current(&self) -> bool;
 
-    /// Evaluates the expression. `values` holds the value of each variable that it reads, at the
-    /// position of that variable's binding.
+    /// Evaluates the expression. `values` holds the value of each parameter that it reads. An
+    /// exceeded limit unwinds to the caller's [`limits::catch`].
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
-    /// If this expression is `array_append(a, x)` or `a || x` for a binding `a`, returns the
+    /// If this expression is `array_append(a, x)` or `a || x` for a parameter `a`, returns the
     /// position of `a`, and `x` as an expression.
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;
 }
@@ -83,13 +93,25 @@ pub trait Expression {
 /// The session and transaction around a function.
 pub trait Host {
     /// Runs SQL until it has returned `limit` rows. A limit of 0 runs it to completion and only
-    /// counts the rows.
-    fn execute(&self, sql: &str, variables: &[Binding], limit: usize)
-    -> SqlResult<(Command, Rows)>;
+    /// counts the rows. `values` holds the values of the variables, by [`Binding::parameter`].
+    fn execute(
+        &self,
+        sql: &str,
+        id: Option<StatementId>,
+        variables: &[Binding],
+        values: Vec<Datum>,
+        limit: usize,
+    ) -> SqlResult<(Command, Rows)>;
 
-    /// As [`Host::execute`], for the rows alone.
-    fn query(&self, sql: &str, variables: &[Binding], limit: usize) -> SqlResult<Rows> {
-        self.execute(sql, variables, limit).map(|(_, rows)| rows)
+    /// As [`Host::execute`], for the rows of a statement that has no id.
+    fn query(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+        values: Vec<Datum>,
+        limit: usize,
+    ) -> SqlResult<Rows> {
+        self.execute(sql, None, variables, values, limit).map(|(_, rows)| rows)
     }
 
     /// Prepares `SELECT expression` for variables of these types; `None` if it must run as a
@@ -97,6 +119,7 @@ pub trait Host {
     fn prepare(
         &self,
         sql: &str,
+        id: Option<StatementId>,
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>>;
 

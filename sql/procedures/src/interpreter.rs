@@ -4,9 +4,10 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::call_stack::CallFrame;
 use crate::conditions::covers;
-use crate::expressions::PreparedExpressions;
+use crate::expressions::Site;
 use crate::host::{Binding, Command, Host, Rows};
-use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Statement};
+use crate::scopes::Scopes;
+use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Sql, Statement};
 use crate::variables::anonymous_fields;
 
 const ALL: usize = usize::MAX;
@@ -40,6 +41,8 @@ pub struct Signature {
     pub routine: types::Oid,
 }
 
+/// A variable without its value, which is in [`Interpreter::values`].
+#[derive(Clone)]
 pub(crate) struct Variable {
     pub name: String,
     pub qualifier: Option<String>,
@@ -47,7 +50,6 @@ pub(crate) struct Variable {
     /// The fields of a row or record variable. A record has none until it is assigned.
     pub fields: Option<Vec<(String, SqlType)>>,
     pub is_record: bool,
-    pub value: Datum,
     pub constant: bool,
     pub not_null: bool,
     /// For `ALIAS FOR`: the index of the original variable.
@@ -66,7 +68,10 @@ pub(crate) enum Flow {
 pub struct Interpreter<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) signature: &'a Signature,
+    pub(crate) scopes: &'a Scopes,
     pub(crate) variables: Vec<Variable>,
+    /// The value of each of `variables`. A simple expression reads this list as its parameters.
+    pub(crate) values: Vec<Datum>,
     pub(crate) outputs: Vec<usize>,
     /// The number of leading `variables` that are arguments (`$1`, `$2`, …).
     pub(crate) arguments: usize,
@@ -75,7 +80,8 @@ pub struct Interpreter<'a> {
     pub(crate) row_count: u64,
     /// Errors being handled, innermost last.
     pub(crate) handled: Vec<SqlError>,
-    pub(crate) prepared: PreparedExpressions<'a>,
+    /// The state of each expression and SQL statement of the body, by its number.
+    pub(crate) sites: Vec<Site<'a>>,
     steps: u32,
 }
 
@@ -91,10 +97,12 @@ impl<'a> Interpreter<'a> {
     pub fn new(
         host: &'a dyn Host,
         signature: &'a Signature,
+        scopes: &'a Scopes,
         arguments: Vec<Argument>,
     ) -> Interpreter<'a> {
         let mut outputs = Vec::new();
-        let mut variables = Vec::new();
+        let mut variables = Vec::with_capacity(arguments.len());
+        let mut values = Vec::with_capacity(arguments.len());
         for (index, argument) in arguments.into_iter().enumerate() {
             if argument.output {
                 outputs.push(index);
@@ -105,24 +113,26 @@ impl<'a> Interpreter<'a> {
                 is_record: argument.ty.oid == oid::RECORD,
                 ty: argument.ty,
                 fields: argument.fields.or_else(|| anonymous_fields(&argument.value)),
-                value: argument.value,
                 constant: false,
                 not_null: false,
                 alias_of: None,
                 cursor: None,
             });
+            values.push(argument.value);
         }
         Interpreter {
             arguments: variables.len(),
             host,
             signature,
+            scopes,
             variables,
+            values,
             outputs,
             returned: Vec::new(),
             found: false,
             row_count: 0,
             handled: Vec::new(),
-            prepared: PreparedExpressions::default(),
+            sites: Vec::new(),
             steps: 0,
         }
     }
@@ -136,7 +146,9 @@ impl<'a> Interpreter<'a> {
 
     /// Runs the body, and returns its result or the members of its result set.
     pub fn run(mut self, block: &Block) -> SqlResult<Vec<Datum>> {
-        let finished = self.block(block).and_then(|flow| self.finish(flow));
+        self.sites.resize_with(block.sql_count, Site::default);
+        // An expression that exceeds a limit unwinds to here, or to a block with handlers.
+        let finished = limits::catch(|| self.block(block).and_then(|flow| self.finish(flow)));
         match finished {
             Ok(()) => Ok(self.returned),
             Err(failure) => Err(self.with_context(failure)),
@@ -180,7 +192,7 @@ impl<'a> Interpreter<'a> {
     fn block(&mut self, block: &Block) -> SqlResult<Flow> {
         let outer = self.variables.len();
         let flow = self.block_inside(block);
-        self.variables.truncate(outer);
+        self.truncate_variables(outer);
         flow
     }
 
@@ -192,7 +204,7 @@ impl<'a> Interpreter<'a> {
             let flow = self.statements(&block.body)?;
             return Ok(leave_block(flow, block.label.as_ref()));
         }
-        let inside = self.variables.len();
+        let (inside, handled) = (self.variables.len(), self.handled.len());
         let mark = self.host.mark();
         let failure = match limits::catch(|| self.statements(&block.body)) {
             Ok(flow) => {
@@ -209,7 +221,9 @@ impl<'a> Interpreter<'a> {
         });
         let fatal = failure.fields().severity != types::Severity::Error;
         let Some(handler) = handler.filter(|_| !fatal) else { return Err(failure) };
-        self.variables.truncate(inside);
+        self.truncate_variables(inside);
+        // An exceeded limit may have unwound out of the handler of an inner block.
+        self.handled.truncate(handled);
         self.host.roll_back_to(mark)?;
         self.host.forget_mark();
         let failure = self.with_context(failure);
@@ -224,15 +238,17 @@ impl<'a> Interpreter<'a> {
         flow.map(|flow| leave_block(flow, block.label.as_ref()))
     }
 
-    fn query(&self, sql: &str, limit: usize) -> SqlResult<Rows> {
+    /// Runs an expression or SQL statement of the body as a statement.
+    fn execute(&self, sql: &Sql, limit: usize) -> SqlResult<(Command, Rows)> {
+        let (scope, text) = (self.scope_of(sql), sql.statement());
         self.host
-            .query(sql, &self.bindings(), limit)
-            .map_err(|failure| self.explain_missing_field(failure, sql))
+            .execute(text, scope.id_of(sql), &scope.bindings, self.parameters(&scope), limit)
+            .map_err(|failure| self.explain_missing_field(failure, text))
     }
 
     /// If the record `r` has no field `f`, the planner reports `r.f` as a missing table. Replaces
     /// that error with PostgreSQL's error about the record.
-    fn explain_missing_field(&self, failure: SqlError, sql: &str) -> SqlError {
+    pub(crate) fn explain_missing_field(&self, failure: SqlError, sql: &str) -> SqlError {
         if failure.sqlstate() != sqlstate::UNDEFINED_TABLE || failure.fields().context.is_some() {
             return failure;
         }
@@ -255,8 +271,8 @@ impl<'a> Interpreter<'a> {
     }
 
     /// The value of an expression, with its type.
-    pub(crate) fn evaluate(&self, text: &str) -> SqlResult<(Datum, SqlType)> {
-        let rows = self.query(&format!("SELECT {text}"), 2)?;
+    pub(crate) fn evaluate(&self, expression: &Sql) -> SqlResult<(Datum, SqlType)> {
+        let (_, rows) = self.execute(expression, 2)?;
         let [(_, ty)] = rows.columns.as_slice() else {
             return Err(error(
                 sqlstate::SYNTAX_ERROR,
@@ -270,13 +286,13 @@ impl<'a> Interpreter<'a> {
         Ok((value.unwrap_or_default(), *ty))
     }
 
-    pub(crate) fn evaluate_as(&self, text: &str, ty: SqlType) -> SqlResult<Datum> {
-        let (value, given) = self.evaluate(text)?;
+    pub(crate) fn evaluate_as(&self, expression: &Sql, ty: SqlType) -> SqlResult<Datum> {
+        let (value, given) = self.evaluate(expression)?;
         self.host.coerce(value, given.oid, ty)
     }
 
-    fn condition(&self, text: &str) -> SqlResult<bool> {
-        let (value, given) = self.evaluate_in_body(text)?;
+    fn condition(&self, expression: &Sql) -> SqlResult<bool> {
+        let (value, given) = self.evaluate_in_body(expression)?;
         let value = match given.oid {
             oid::BOOL => value,
             other => self.host.coerce(value, other, SqlType::new(oid::BOOL))?,
@@ -290,7 +306,7 @@ impl<'a> Interpreter<'a> {
         if is_due { self.host.check_interrupts() } else { Ok(()) }
     }
 
-    pub(crate) fn text_of(&self, expression: &str) -> SqlResult<Option<String>> {
+    pub(crate) fn text_of(&self, expression: &Sql) -> SqlResult<Option<String>> {
         let (value, ty) = self.evaluate(expression)?;
         if value.is_null() {
             return Ok(None);
@@ -328,9 +344,7 @@ impl<'a> Interpreter<'a> {
                 return self.statements(otherwise);
             }
             Kind::Case { operand, branches, otherwise } => {
-                return match self
-                    .case_branch(operand.as_deref(), branches)?
-                    .or(otherwise.as_deref())
+                return match self.case_branch(operand.as_ref(), branches)?.or(otherwise.as_deref())
                 {
                     Some(body) => self.statements(body),
                     None => Err(error("20000", "case not found")
@@ -370,14 +384,14 @@ impl<'a> Interpreter<'a> {
                     return Ok(Flow::Leave { is_continue: *is_continue, label: label.clone() });
                 }
             }
-            Kind::Return(value) => return self.return_value(value.as_deref()),
+            Kind::Return(value) => return self.return_value(value.as_ref()),
             Kind::ReturnNext(value) => {
                 self.require_set("RETURN NEXT")?;
-                self.return_next(value.as_deref())?;
+                self.return_next(value.as_ref())?;
             }
             Kind::ReturnQuery(source) => self.return_query(source)?,
-            Kind::Perform(text) => {
-                let rows = self.sql(&format!("SELECT {text}"), 0)?;
+            Kind::Perform(query) => {
+                let (_, rows) = self.sql(query, 0)?;
                 self.record_row_count(rows.count);
             }
             Kind::Execute { source, into } => {
@@ -391,7 +405,7 @@ impl<'a> Interpreter<'a> {
             Kind::Sql { text, into } => self.sql_statement(text, into.as_ref())?,
             Kind::Call(text) => self.call(text)?,
             Kind::Raise(raise) => self.raise(raise)?,
-            Kind::Assert { condition, message } => self.assert(condition, message.as_deref())?,
+            Kind::Assert { condition, message } => self.assert(condition, message.as_ref())?,
             Kind::Diagnostics { stacked, items } => self.diagnostics(*stacked, items)?,
         }
         Ok(Flow::Next)
@@ -422,7 +436,7 @@ impl<'a> Interpreter<'a> {
         label: Option<&String>,
         targets: &[Vec<String>],
         slice: usize,
-        array: &str,
+        array: &Sql,
         body: &[Statement],
     ) -> SqlResult<Flow> {
         let given = self.evaluate(array)?;
@@ -439,7 +453,7 @@ impl<'a> Interpreter<'a> {
         Ok(Flow::Next)
     }
 
-    fn assert(&self, condition: &str, message: Option<&str>) -> SqlResult<()> {
+    fn assert(&self, condition: &Sql, message: Option<&Sql>) -> SqlResult<()> {
         if self.checks_asserts() && !self.condition(condition)? {
             let message = match message {
                 Some(message) => self.text_of(message)?,
@@ -452,8 +466,8 @@ impl<'a> Interpreter<'a> {
 
     fn case_branch<'s>(
         &mut self,
-        operand: Option<&str>,
-        branches: &'s [(String, Vec<Statement>)],
+        operand: Option<&Sql>,
+        branches: &'s [(Sql, Vec<Statement>)],
     ) -> SqlResult<Option<&'s [Statement]>> {
         let outer = self.variables.len();
         if let Some(operand) = operand {
@@ -463,14 +477,12 @@ impl<'a> Interpreter<'a> {
         let chosen = branches.iter().find_map(|(condition, body)| {
             self.condition(condition).map(|holds| holds.then_some(body.as_slice())).transpose()
         });
-        self.variables.truncate(outer);
+        self.truncate_variables(outer);
         chosen.transpose()
     }
 
-    fn sql_statement(&mut self, text: &str, into: Option<&Destination>) -> SqlResult<()> {
-        let executed = self.host.execute(text, &self.bindings(), 2);
-        let (command, rows) = executed
-            .map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))?;
+    fn sql_statement(&mut self, sql: &Sql, into: Option<&Destination>) -> SqlResult<()> {
+        let (command, rows) = self.sql(sql, 2)?;
         let count = if into.is_some() { rows.count.min(1) } else { rows.count };
         match into {
             None if rows.columns.is_empty() => {}
@@ -499,9 +511,9 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    fn call(&mut self, text: &str) -> SqlResult<()> {
-        let targets = self.host.call_targets(text, &self.bindings())?;
-        let Rows { columns, rows, .. } = self.sql(text, 1)?;
+    fn call(&mut self, sql: &Sql) -> SqlResult<()> {
+        let targets = self.host.call_targets(sql.statement(), &self.scope_of(sql).bindings)?;
+        let (_, Rows { columns, rows, .. }) = self.sql(sql, 1)?;
         let mut outputs = targets.iter().zip(rows.into_iter().flatten()).zip(columns);
         outputs.try_for_each(|((target, value), (_, ty))| self.assign(target, value, ty))
     }
@@ -536,8 +548,8 @@ impl<'a> Interpreter<'a> {
         let Kind::ForInteger { label, variable, reverse, from, to, step, body } = kind else {
             return Ok(Flow::Next);
         };
-        let bound = |text: &str, what: &str| -> SqlResult<i64> {
-            match self.evaluate_as(text, SqlType::new(oid::INT4))? {
+        let bound = |expression: &Sql, what: &str| -> SqlResult<i64> {
+            match self.evaluate_as(expression, SqlType::new(oid::INT4))? {
                 Datum::Int4(value) => Ok(i64::from(value)),
                 _ => Err(error("22004", format!("{what} of FOR loop cannot be null"))),
             }
@@ -558,40 +570,41 @@ impl<'a> Interpreter<'a> {
         while if *reverse { current >= end } else { current <= end } {
             let Ok(value) = i32::try_from(current) else { break };
             any = true;
-            self.variables[outer].value = Datum::Int4(value);
+            self.values[outer] = Datum::Int4(value);
             if let Some(flow) = self.run_iteration(label.as_ref(), body)? {
                 ended = flow;
                 break;
             }
             current += if *reverse { -step } else { step };
         }
-        self.variables.truncate(outer);
+        self.truncate_variables(outer);
         self.found = any;
         Ok(ended)
     }
 
     /// Runs a SQL statement, and adds its text to the CONTEXT of any error.
-    pub(crate) fn sql(&self, text: &str, limit: usize) -> SqlResult<Rows> {
-        self.query(text, limit).map_err(|failure| in_statement(failure, text))
+    fn sql(&self, sql: &Sql, limit: usize) -> SqlResult<(Command, Rows)> {
+        self.execute(sql, limit).map_err(|failure| in_statement(failure, sql.statement()))
     }
 
     fn dynamic(&self, dynamic: &Dynamic, limit: usize) -> SqlResult<Rows> {
         let Some(text) = self.text_of(&dynamic.text)? else {
             return Err(error("22004", "query string argument of EXECUTE is null"));
         };
-        let mut parameters = Vec::new();
-        for (index, expression) in dynamic.using.iter().enumerate() {
+        let (mut bindings, mut values) = (Vec::new(), Vec::new());
+        for (parameter, expression) in dynamic.using.iter().enumerate() {
             let (value, ty) = self.evaluate(expression)?;
-            let name = format!("${}", index + 1);
-            parameters.push(Binding { qualifiers: Vec::new(), bare: false, name, ty, value });
+            let name = format!("${}", parameter + 1);
+            bindings.push(Binding { qualifiers: Vec::new(), bare: false, name, ty, parameter });
+            values.push(value);
         }
-        let result = self.host.query(&text, &parameters, limit);
+        let result = self.host.query(&text, &bindings, values, limit);
         result.map_err(|failure| in_statement(failure, &text))
     }
 
     pub(crate) fn source(&self, source: &Source) -> SqlResult<Rows> {
         match source {
-            Source::Sql(text) => self.sql(text, ALL),
+            Source::Sql(sql) => self.sql(sql, ALL).map(|(_, rows)| rows),
             Source::Dynamic(dynamic) => self.dynamic(dynamic, ALL),
         }
     }
@@ -619,7 +632,7 @@ fn too_many_rows() -> SqlError {
         .hint("Make sure the query returns a single row, or use LIMIT 1.")
 }
 
-fn in_statement(failure: SqlError, text: &str) -> SqlError {
+pub(crate) fn in_statement(failure: SqlError, text: &str) -> SqlError {
     let own = format!("SQL statement \"{}\"", text.trim());
     let context = match &failure.fields().context {
         Some(inner) => format!("{inner}\n{own}"),

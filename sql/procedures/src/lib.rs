@@ -3,6 +3,9 @@
 //! The interpreter handles control flow, variables and exception handlers. It knows no
 //! transactions, catalogs or plans: it passes every expression and statement to its [`Host`] as
 //! SQL, together with the variables in scope.
+//!
+//! The parser numbers the expressions and statements of a body. A call keeps what it has resolved
+//! for each of them in an array, and the calls of one function share their [`Scopes`].
 
 mod call_stack;
 mod compile;
@@ -18,13 +21,17 @@ mod parser_cursors;
 mod raise;
 mod results;
 mod scanner;
+mod scopes;
 mod tree;
 mod variables;
 
 pub use call_stack::CallFrame;
 pub use compile::{CompileContext, Returns};
-pub use host::{Binding, Command, Expression, Host, Mark, NewCursor, Rows, Shape, SliceBounds};
+pub use host::{
+    Binding, Command, Expression, Host, Mark, NewCursor, Rows, Shape, SliceBounds, StatementId,
+};
 pub use interpreter::{Argument, Interpreter, Signature};
 pub use options::VariableConflict;
 pub use parser::{ParseError, compile, parse};
-pub use tree::{Block, Direction, Statement, Text};
+pub use scopes::Scopes;
+pub use tree::{Block, Direction, Sql, Statement, Text};

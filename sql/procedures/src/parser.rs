@@ -8,7 +8,7 @@ use crate::conditions;
 use crate::scanner::{Token, scan};
 use crate::tree::{
     Block, CASE_OPERAND, Cursor, Declaration, Destination, Dynamic, Handler, Kind, Part, Source,
-    Statement,
+    Sql, Statement,
 };
 
 /// The maximum nesting depth of statements.
@@ -74,6 +74,7 @@ fn parse_in(body: &str, context: Option<&CompileContext>) -> Parse<Block> {
         enclosing: Vec::new(),
         label: None,
         shadowing: Vec::new(),
+        sql_count: 0,
     };
     let variable_conflict = parser.directives()?;
     let label = parser.label()?;
@@ -82,7 +83,12 @@ fn parse_in(body: &str, context: Option<&CompileContext>) -> Parse<Block> {
     if parser.at < parser.tokens.len() {
         return Err(parser.unexpected());
     }
-    Ok(Block { variable_conflict, shadowing: parser.shadowing, ..block })
+    Ok(Block {
+        variable_conflict,
+        shadowing: parser.shadowing,
+        sql_count: parser.sql_count,
+        ..block
+    })
 }
 
 pub(crate) struct Parser<'a> {
@@ -93,6 +99,8 @@ pub(crate) struct Parser<'a> {
     /// The cursor variables in scope that are bound to queries.
     pub(crate) cursors: Vec<std::sync::Arc<Cursor>>,
     shadowing: Vec<String>,
+    /// The number of the next expression or SQL statement.
+    sql_count: usize,
     /// The variables in scope. `None` disables the compile-time checks, which ran at CREATE
     /// FUNCTION.
     pub(crate) names: Option<Names>,
@@ -171,9 +179,9 @@ impl Parser<'_> {
             if self.accept(".") {
                 parts.push(Part::Field(self.name()?));
             } else if self.accept("[") {
-                let first = self.optional_until(&["]", ":"])?;
+                let first = self.optional_expression(&["]", ":"])?;
                 parts.push(match self.accept(":") {
-                    true => Part::Slice(first, self.optional_until(&["]"])?),
+                    true => Part::Slice(first, self.optional_expression(&["]"])?),
                     false => Part::Index(first.ok_or_else(|| self.unexpected())?),
                 });
                 self.expect("]")?;
@@ -183,8 +191,8 @@ impl Parser<'_> {
         }
     }
 
-    fn optional_until(&mut self, ends: &[&str]) -> Parse<Option<String>> {
-        if ends.contains(&self.peek(0)) { Ok(None) } else { self.until(ends).map(Some) }
+    fn optional_expression(&mut self, ends: &[&str]) -> Parse<Option<Sql>> {
+        if ends.contains(&self.peek(0)) { Ok(None) } else { self.expression(ends).map(Some) }
     }
 
     pub(crate) fn targets(&mut self) -> Parse<Vec<Vec<String>>> {
@@ -236,11 +244,33 @@ impl Parser<'_> {
         self.body[self.tokens[from].start..self.tokens[to - 1].end].to_owned()
     }
 
-    /// Returns the SQL text up to `end`, and consumes `end`.
-    pub(crate) fn through(&mut self, end: &str) -> Parse<String> {
-        let text = self.until(&[end])?;
+    pub(crate) fn number_expression(&mut self, text: &str) -> Sql {
+        self.sql_count += 1;
+        Sql::of_expression(self.sql_count - 1, text)
+    }
+
+    fn number_statement(&mut self, text: String) -> Sql {
+        self.sql_count += 1;
+        Sql::of_statement(self.sql_count - 1, text)
+    }
+
+    /// Parses an expression up to the first of `ends`, as [`Parser::until`] does.
+    pub(crate) fn expression(&mut self, ends: &[&str]) -> Parse<Sql> {
+        let text = self.until(ends)?;
+        Ok(self.number_expression(&text))
+    }
+
+    /// Parses an expression up to `end`, and consumes `end`.
+    fn expression_through(&mut self, end: &str) -> Parse<Sql> {
+        let expression = self.expression(&[end])?;
         self.expect(end)?;
-        Ok(text)
+        Ok(expression)
+    }
+
+    /// Parses a SQL statement up to its semicolon, which is not consumed.
+    pub(crate) fn query(&mut self) -> Parse<Sql> {
+        let text = self.until(&[";"])?;
+        Ok(self.number_statement(text))
     }
 
     fn label(&mut self) -> Parse<Option<String>> {
@@ -361,7 +391,7 @@ impl Parser<'_> {
             self.expect("null")?;
         }
         let has_default = self.accept(":=") || self.accept("=") || self.accept("default");
-        let default = if has_default { Some(self.until(&[";"])?) } else { None };
+        let default = if has_default { Some(self.expression(&[";"])?) } else { None };
         self.expect(";")?;
         if not_null && default.is_none() {
             let message = format!(
@@ -417,7 +447,7 @@ impl Parser<'_> {
             Some("case") => self.case_statement()?,
             Some("loop") => Kind::Loop { label, body: self.loop_body()? },
             Some("while") => {
-                let condition = self.through("loop")?;
+                let condition = self.expression_through("loop")?;
                 Kind::While { label, condition, body: self.loop_body()? }
             }
             Some("for") => self.for_statement(label)?,
@@ -426,7 +456,7 @@ impl Parser<'_> {
                 let slice = if self.accept("slice") { self.number()? } else { 0 };
                 self.expect("in")?;
                 self.expect("array")?;
-                let array = self.through("loop")?;
+                let array = self.expression_through("loop")?;
                 Kind::Foreach { label, targets, slice, array, body: self.loop_body()? }
             }
             Some(word @ ("exit" | "continue")) => {
@@ -436,16 +466,17 @@ impl Parser<'_> {
                     _ => Some(self.name()?),
                 };
                 self.require_exit_target(is_continue, label.as_ref(), start)?;
-                let condition = if self.accept("when") { Some(self.until(&[";"])?) } else { None };
+                let condition =
+                    if self.accept("when") { Some(self.expression(&[";"])?) } else { None };
                 Kind::Leave { is_continue, label, condition }
             }
             Some("return") => self.return_statement()?,
-            Some("perform") => Kind::Perform(self.until(&[";"])?),
+            Some("perform") => Kind::Perform(self.expression(&[";"])?),
             Some("execute") => self.execute_statement()?,
             Some("raise") => Kind::Raise(self.raise_statement()?),
             Some("assert") => {
-                let condition = self.until(&[",", ";"])?;
-                let message = if self.accept(",") { Some(self.until(&[";"])?) } else { None };
+                let condition = self.expression(&[",", ";"])?;
+                let message = if self.accept(",") { Some(self.expression(&[";"])?) } else { None };
                 Kind::Assert { condition, message }
             }
             Some("get") => self.diagnostics_statement()?,
@@ -454,7 +485,7 @@ impl Parser<'_> {
             Some("close") => Kind::Close { cursor: self.target()? },
             Some("call") => {
                 self.at = start;
-                Kind::Call(self.until(&[";"])?)
+                Kind::Call(self.query()?)
             }
             _ => self.sql_statement(start)?,
         };
@@ -484,7 +515,7 @@ impl Parser<'_> {
         let mut branches = Vec::new();
         let mut otherwise = Vec::new();
         loop {
-            let condition = self.through("then")?;
+            let condition = self.expression_through("then")?;
             let body = self.statements(&["elsif", "elseif", "else", "end"])?;
             branches.push((condition, body));
             if self.accept("elsif") || self.accept("elseif") {
@@ -500,14 +531,15 @@ impl Parser<'_> {
     }
 
     fn case_statement(&mut self) -> Parse<Kind> {
-        let operand = if self.peek(0) == "when" { None } else { Some(self.until(&["when"])?) };
+        let operand = if self.peek(0) == "when" { None } else { Some(self.expression(&["when"])?) };
         let mut branches = Vec::new();
         while self.accept("when") {
-            let values = self.through("then")?;
-            let condition = match &operand {
+            let values = self.until(&["then"])?;
+            self.expect("then")?;
+            let condition = self.number_expression(&match &operand {
                 Some(_) => format!("\"{CASE_OPERAND}\" IN ({values})"),
                 None => values,
-            };
+            });
             branches.push((condition, self.statements(&["when", "else", "end"])?));
         }
         let otherwise = if self.accept("else") { Some(self.statements(&["end"])?) } else { None };
@@ -535,15 +567,16 @@ impl Parser<'_> {
         let from = self.until(&["..", "loop"])?;
         if !self.accept("..") {
             self.expect("loop")?;
-            let source = Source::Sql(from);
+            let source = Source::Sql(self.number_statement(from));
             return Ok(Kind::ForQuery { label, targets, source, body: self.loop_body()? });
         }
         let [variable] = targets.as_slice() else {
             return Err(self.error("integer FOR loop must have only one target variable"));
         };
         let variable = variable.join(".");
-        let to = self.until(&["by", "loop"])?;
-        let step = if self.accept("by") { Some(self.until(&["loop"])?) } else { None };
+        let from = self.number_expression(&from);
+        let to = self.expression(&["by", "loop"])?;
+        let step = if self.accept("by") { Some(self.expression(&["loop"])?) } else { None };
         self.expect("loop")?;
         let body = self.loop_body_with(&variable)?;
         Ok(Kind::ForInteger { label, variable, reverse, from, to, step, body })
@@ -552,14 +585,14 @@ impl Parser<'_> {
     fn return_statement(&mut self) -> Parse<Kind> {
         if self.accept("next") {
             self.require_set("RETURN NEXT")?;
-            let value = if self.peek(0) == ";" { None } else { Some(self.until(&[";"])?) };
+            let value = if self.peek(0) == ";" { None } else { Some(self.expression(&[";"])?) };
             return Ok(Kind::ReturnNext(value));
         }
         if self.accept("query") {
             self.require_set("RETURN QUERY")?;
             let source = match self.accept("execute") {
                 true => Source::Dynamic(self.dynamic(&[";"])?),
-                false => Source::Sql(self.until(&[";"])?),
+                false => Source::Sql(self.query()?),
             };
             return Ok(Kind::ReturnQuery(source));
         }
@@ -570,23 +603,23 @@ impl Parser<'_> {
             return Ok(Kind::Return(None));
         }
         self.require_return_value_allowed()?;
-        Ok(Kind::Return(Some(self.until(&[";"])?)))
+        Ok(Kind::Return(Some(self.expression(&[";"])?)))
     }
 
     pub(crate) fn dynamic(&mut self, ends: &[&str]) -> Parse<Dynamic> {
         let mut stops = vec!["using"];
         stops.extend(ends);
-        let text = self.until(&stops)?;
+        let text = self.expression(&stops)?;
         Ok(Dynamic { text, using: self.using(ends)? })
     }
 
-    fn using(&mut self, ends: &[&str]) -> Parse<Vec<String>> {
+    fn using(&mut self, ends: &[&str]) -> Parse<Vec<Sql>> {
         let mut using = Vec::new();
         if self.accept("using") {
             let mut stops = vec![","];
             stops.extend(ends);
             loop {
-                using.push(self.until(&stops)?);
+                using.push(self.expression(&stops)?);
                 if !self.accept(",") {
                     break;
                 }
@@ -610,7 +643,7 @@ impl Parser<'_> {
     }
 
     fn execute_statement(&mut self) -> Parse<Kind> {
-        let text = self.until(&["into", "using", ";"])?;
+        let text = self.expression(&["into", "using", ";"])?;
         let mut into = None;
         let mut using = Vec::new();
         loop {
@@ -665,7 +698,7 @@ impl Parser<'_> {
         if !self.accept(":=") {
             self.expect("=")?;
         }
-        Ok(Kind::Assign { target, parts, value: self.until(&[";"])? })
+        Ok(Kind::Assign { target, parts, value: self.expression(&[";"])? })
     }
 
     /// Parses a SQL statement and removes PL/pgSQL's INTO clause from its text.
@@ -702,6 +735,6 @@ impl Parser<'_> {
         if rest < self.at {
             text += &self.text(rest, self.at);
         }
-        Ok(Kind::Sql { text, into })
+        Ok(Kind::Sql { text: self.number_statement(text), into })
     }
 }

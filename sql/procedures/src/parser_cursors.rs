@@ -102,7 +102,7 @@ impl Parser<'_> {
                 name = Some(self.name()?);
                 self.expect(":=")?;
             }
-            arguments.push((name, self.until(&[",", ")"])?));
+            arguments.push((name, self.expression(&[",", ")"])?));
             if !self.accept(",") {
                 break;
             }
@@ -132,7 +132,7 @@ impl Parser<'_> {
         self.expect("for")?;
         let source = match self.accept("execute") {
             true => Source::Dynamic(self.dynamic(&[";"])?),
-            false => Source::Sql(self.until(&[";"])?),
+            false => Source::Sql(self.query()?),
         };
         Ok(Kind::Open { cursor, what: Opened::Query { source, scrolls } })
     }
@@ -163,7 +163,7 @@ impl Parser<'_> {
         }
         if self.accept("absolute") || self.accept("relative") {
             let is_absolute = self.peek_behind() == "absolute";
-            let count = Some(self.until(&["from", "in"])?);
+            let count = Some(self.expression(&["from", "in"])?);
             self.from();
             let direction =
                 if is_absolute { Direction::Absolute(0) } else { Direction::Relative(0) };
@@ -181,7 +181,7 @@ impl Parser<'_> {
         {
             plain(way(1))
         } else {
-            Step { direction: way(0), count: Some(self.until(&["from", "in"])?) }
+            Step { direction: way(0), count: Some(self.expression(&["from", "in"])?) }
         };
         self.from();
         if !is_move && step != plain(way(1)) {
@@ -245,7 +245,9 @@ mod tests {
     #[test]
     fn fetch_directions_parse_as_in_postgresql() {
         let step = |statement: &str| match first(statement) {
-            Ok(Kind::Fetch { step, .. }) => Ok((step.direction, step.count)),
+            Ok(Kind::Fetch { step, .. }) => {
+                Ok((step.direction, step.count.map(|count| count.text().to_owned())))
+            }
             Ok(other) => Err(format!("{other:?}")),
             Err(message) => Err(message),
         };
@@ -276,8 +278,9 @@ mod tests {
         else {
             panic!("no cursor");
         };
-        let expected = [(None, "1".to_owned()), (Some("n".to_owned()), "f(2)".to_owned())];
-        assert_eq!(arguments, expected);
+        let arguments: Vec<_> =
+            arguments.iter().map(|(name, value)| (name.as_deref(), value.text())).collect();
+        assert_eq!(arguments, [(None, "1"), (Some("n"), "f(2)")]);
         assert!(matches!(first("for r in c(1) loop null; end loop;"), Ok(Kind::ForCursor { .. })));
         assert!(matches!(
             first("for r in select 1 loop null; end loop;"),

@@ -29,10 +29,12 @@ impl Parser<'_> {
                 }
                 let strings = &self.tokens[start..self.at];
                 raise.format = Some(strings.iter().map(|string| unquote(&string.text)).collect());
-                raise.format_literal = (strings.len() > 1 || token.text.contains('\\'))
-                    .then(|| self.text(start, self.at));
+                if strings.len() > 1 || token.text.contains('\\') {
+                    let literal = self.text(start, self.at);
+                    raise.format_literal = Some(self.number_expression(&literal));
+                }
                 while self.accept(",") {
-                    raise.arguments.push(self.until(&[",", "using", ";"])?);
+                    raise.arguments.push(self.expression(&[",", "using", ";"])?);
                 }
                 let written = raise.format.as_deref().unwrap_or_default().replace("%%", "");
                 let placeholders = written.matches('%').count();
@@ -75,7 +77,7 @@ impl Parser<'_> {
                 if !self.accept("=") {
                     self.expect(":=")?;
                 }
-                raise.options.push((option, self.until(&[",", ";"])?));
+                raise.options.push((option, self.expression(&[",", ";"])?));
                 if !self.accept(",") {
                     break;
                 }

@@ -4,7 +4,7 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::interpreter::{Flow, Interpreter, error};
 use crate::raise;
-use crate::tree::{Raise, Source};
+use crate::tree::{Raise, Source, Sql};
 
 /// The maximum number of rows that RETURN NEXT and RETURN QUERY may accumulate.
 const MAXIMUM_RETURNED_ROWS: usize = 1_000_000;
@@ -12,9 +12,9 @@ const TRIGGER_MISMATCH: &str =
     "returned row structure does not match the structure of the triggering table";
 
 impl Interpreter<'_> {
-    pub(crate) fn return_value(&mut self, text: Option<&str>) -> SqlResult<Flow> {
+    pub(crate) fn return_value(&mut self, value: Option<&Sql>) -> SqlResult<Flow> {
         if !self.signature.returns_set {
-            self.return_next(text)?;
+            self.return_next(value)?;
         }
         Ok(Flow::Return)
     }
@@ -24,12 +24,11 @@ impl Interpreter<'_> {
         match self.outputs.as_slice() {
             [] if self.signature.result.oid == oid::VOID => Datum::text(""),
             [] => Datum::Null,
-            [only] if !self.signature.procedure => self.variables[*only].value.clone(),
+            [only] if !self.signature.procedure => self.values[*only].clone(),
             outputs => {
-                let outputs = outputs.iter().map(|index| &self.variables[*index]);
-                Datum::record(
-                    outputs.map(|output| (output.ty.oid, output.value.clone())).collect::<Vec<_>>(),
-                )
+                let field =
+                    |index: &usize| (self.variables[*index].ty.oid, self.values[*index].clone());
+                Datum::record(outputs.iter().map(field).collect::<Vec<_>>())
             }
         }
     }
@@ -64,11 +63,11 @@ impl Interpreter<'_> {
         Err(error(sqlstate::DATATYPE_MISMATCH, problem))
     }
 
-    pub(crate) fn return_next(&mut self, value: Option<&str>) -> SqlResult<()> {
+    pub(crate) fn return_next(&mut self, value: Option<&Sql>) -> SqlResult<()> {
         let row = match value {
             None => self.output_value(),
-            Some(text) => {
-                let (value, given) = self.evaluate_in_body(text)?;
+            Some(expression) => {
+                let (value, given) = self.evaluate_in_body(expression)?;
                 self.result_value(value, given)?
             }
         };

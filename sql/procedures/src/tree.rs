@@ -1,7 +1,41 @@
-//! The PL/pgSQL syntax tree. Expressions and SQL statements are kept as text.
+//! The PL/pgSQL syntax tree. Expressions and SQL statements are kept as numbered text.
 
 /// The hidden variable that holds the operand of CASE.
 pub const CASE_OPERAND: &str = "case operand";
+
+/// The prefix that turns an expression into a query.
+const SELECT: &str = "SELECT ";
+
+/// An expression or a SQL statement at one place in a body.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sql {
+    /// Identifies the place, and so also the variables in scope. The numbers of a body start at 0
+    /// and have no gaps.
+    pub number: usize,
+    statement: String,
+    /// The offset in `statement` of the text as written.
+    start: usize,
+}
+
+impl Sql {
+    pub(crate) fn of_expression(number: usize, text: &str) -> Sql {
+        Sql { number, statement: [SELECT, text].concat(), start: SELECT.len() }
+    }
+
+    pub(crate) fn of_statement(number: usize, statement: String) -> Sql {
+        Sql { number, statement, start: 0 }
+    }
+
+    /// The text as written.
+    pub fn text(&self) -> &str {
+        &self.statement[self.start..]
+    }
+
+    /// The statement to run, which is `SELECT expression` for an expression.
+    pub fn statement(&self) -> &str {
+        &self.statement
+    }
+}
 
 /// A block with its variables and exception handlers.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,14 +48,16 @@ pub struct Block {
     pub variable_conflict: Option<crate::VariableConflict>,
     /// The variables that shadow outer ones; set in the outermost block only.
     pub shadowing: Vec<String>,
+    /// The number of [`Sql`] nodes in the body; set in the outermost block only.
+    pub sql_count: usize,
 }
 
 /// A field, subscript or slice in an assignment target.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part {
     Field(String),
-    Index(String),
-    Slice(Option<String>, Option<String>),
+    Index(Sql),
+    Slice(Option<Sql>, Option<Sql>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,7 +66,7 @@ pub struct Declaration {
     pub constant: bool,
     pub type_name: String,
     pub not_null: bool,
-    pub default: Option<String>,
+    pub default: Option<Sql>,
     pub line: u32,
     /// The original variable of `name ALIAS FOR original`.
     pub alias: Option<String>,
@@ -49,7 +85,7 @@ pub struct Cursor {
 }
 
 /// A cursor's arguments, by position or name.
-pub type CursorArguments = Vec<(Option<String>, String)>;
+pub type CursorArguments = Vec<(Option<String>, Sql)>;
 
 /// The direction and row count of FETCH or MOVE. The count `ALL` is stored as `i64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -65,7 +101,7 @@ pub enum Direction {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     pub direction: Direction,
-    pub count: Option<String>,
+    pub count: Option<Sql>,
 }
 
 /// The two forms of OPEN: a bound cursor with its arguments, or `FOR query`.
@@ -98,13 +134,13 @@ pub struct Destination {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Dynamic {
-    pub text: String,
-    pub using: Vec<String>,
+    pub text: Sql,
+    pub using: Vec<Sql>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
-    Sql(String),
+    Sql(Sql),
     Dynamic(Dynamic),
 }
 
@@ -112,8 +148,8 @@ impl Source {
     /// The text of a static query, or the expression that computes a dynamic one.
     pub fn text(&self) -> &str {
         match self {
-            Source::Sql(text) => text,
-            Source::Dynamic(dynamic) => &dynamic.text,
+            Source::Sql(sql) => sql.text(),
+            Source::Dynamic(dynamic) => dynamic.text.text(),
         }
     }
 }
@@ -126,17 +162,17 @@ pub enum Kind {
         target: Vec<String>,
         /// The subscripts and fields that follow the variable, as in `a[1][2] := …`.
         parts: Vec<Part>,
-        value: String,
+        value: Sql,
     },
     If {
-        branches: Vec<(String, Vec<Statement>)>,
+        branches: Vec<(Sql, Vec<Statement>)>,
         otherwise: Vec<Statement>,
     },
     /// A CASE statement. If it has an operand, each branch's condition compares a value with the
     /// hidden variable [`CASE_OPERAND`], which holds the operand.
     Case {
-        operand: Option<String>,
-        branches: Vec<(String, Vec<Statement>)>,
+        operand: Option<Sql>,
+        branches: Vec<(Sql, Vec<Statement>)>,
         otherwise: Option<Vec<Statement>>,
     },
     Loop {
@@ -145,16 +181,16 @@ pub enum Kind {
     },
     While {
         label: Option<String>,
-        condition: String,
+        condition: Sql,
         body: Vec<Statement>,
     },
     ForInteger {
         label: Option<String>,
         variable: String,
         reverse: bool,
-        from: String,
-        to: String,
-        step: Option<String>,
+        from: Sql,
+        to: Sql,
+        step: Option<Sql>,
         body: Vec<Statement>,
     },
     ForQuery {
@@ -190,32 +226,32 @@ pub enum Kind {
         /// The `SLICE` count: the number of dimensions assigned per iteration. 0 assigns single
         /// elements.
         slice: usize,
-        array: String,
+        array: Sql,
         body: Vec<Statement>,
     },
     /// An EXIT or CONTINUE statement.
     Leave {
         is_continue: bool,
         label: Option<String>,
-        condition: Option<String>,
+        condition: Option<Sql>,
     },
-    Return(Option<String>),
-    ReturnNext(Option<String>),
+    Return(Option<Sql>),
+    ReturnNext(Option<Sql>),
     ReturnQuery(Source),
-    Perform(String),
-    Call(String),
+    Perform(Sql),
+    Call(Sql),
     Execute {
         source: Dynamic,
         into: Option<Destination>,
     },
     Sql {
-        text: String,
+        text: Sql,
         into: Option<Destination>,
     },
     Raise(Raise),
     Assert {
-        condition: String,
-        message: Option<String>,
+        condition: Sql,
+        message: Option<Sql>,
     },
     Diagnostics {
         stacked: bool,
@@ -231,12 +267,12 @@ pub struct Raise {
     pub format: Option<String>,
     /// The format literal as written, if it has escapes or continuation lines. It is then evaluated
     /// as SQL.
-    pub format_literal: Option<String>,
-    pub arguments: Vec<String>,
+    pub format_literal: Option<Sql>,
+    pub arguments: Vec<Sql>,
     /// A condition's name or SQLSTATE.
     pub condition: Option<String>,
     /// The USING options: each name, in lower case, with its expression.
-    pub options: Vec<(String, String)>,
+    pub options: Vec<(String, Sql)>,
     /// `RAISE;`, which rethrows the error being handled.
     pub reraise: bool,
 }
@@ -257,7 +293,7 @@ impl Block {
     ) -> Result<(), E> {
         for declaration in &self.declarations {
             if let Some(default) = &declaration.default {
-                visit(Text::Expression(default), declaration.line)?;
+                visit(Text::Expression(default.text()), declaration.line)?;
             }
             if let Some(cursor) = &declaration.cursor {
                 visit(Text::Statement(&cursor.query), declaration.line)?;
@@ -279,8 +315,8 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
         if let Some(query) = query {
             visit(Text::Statement(query), statement.line)?;
         }
-        for text in expressions {
-            visit(Text::Expression(text), statement.line)?;
+        for expression in expressions {
+            visit(Text::Expression(expression.text()), statement.line)?;
         }
         for body in bodies {
             each(body, visit)?;
@@ -292,15 +328,15 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
 /// The SQL and the nested statements directly inside one statement.
 struct Children<'a> {
     query: Option<&'a str>,
-    expressions: Vec<&'a String>,
+    expressions: Vec<&'a Sql>,
     bodies: Vec<&'a [Statement]>,
 }
 
 /// Returns the SQL text of a static query. For a dynamic query (EXECUTE), returns `None` and
 /// appends the expressions of its text and its USING list to `expressions`.
-fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a String>) -> Option<&'a str> {
+fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a Sql>) -> Option<&'a str> {
     match source {
-        Source::Sql(text) => Some(text.as_str()),
+        Source::Sql(sql) => Some(sql.text()),
         Source::Dynamic(dynamic) => {
             expressions.push(&dynamic.text);
             expressions.extend(&dynamic.using);
@@ -313,7 +349,7 @@ fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a String>) -> Opt
 /// returns nothing, because [`Block::each_text`] visits that block itself.
 fn children(kind: &Kind) -> Children<'_> {
     let mut query = None;
-    let mut expressions: Vec<&String> = Vec::new();
+    let mut expressions: Vec<&Sql> = Vec::new();
     let mut bodies: Vec<&[Statement]> = Vec::new();
     match kind {
         Kind::Block(_) | Kind::Null | Kind::Diagnostics { .. } | Kind::Close { .. } => {}
@@ -376,7 +412,7 @@ fn children(kind: &Kind) -> Children<'_> {
             expressions.push(&source.text);
             expressions.extend(&source.using);
         }
-        Kind::Sql { text, .. } | Kind::Call(text) => query = Some(text.as_str()),
+        Kind::Sql { text: sql, .. } | Kind::Call(sql) => query = Some(sql.text()),
         Kind::Raise(raise) => {
             expressions.extend(&raise.arguments);
             expressions.extend(raise.options.iter().map(|option| &option.1));

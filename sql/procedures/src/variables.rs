@@ -2,19 +2,10 @@
 
 use types::{Datum, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::host::{Binding, Shape};
+use crate::host::Shape;
 use crate::interpreter::{Interpreter, Variable, error};
 use crate::scanner::scan;
 use crate::tree::{Declaration, Part};
-
-/// The storage that a name refers to. `index` is the variable that holds the value. `named` is the
-/// variable that supplies the name: `index` itself or an alias of it.
-#[derive(Clone, Copy)]
-pub(crate) enum Slot {
-    Found,
-    Variable { named: usize, index: usize },
-    Field { named: usize, index: usize, field: usize },
-}
 
 impl Variable {
     pub(crate) fn require_assignable(&self) -> SqlResult<()> {
@@ -54,12 +45,18 @@ impl Interpreter<'_> {
             ty,
             fields: None,
             is_record: false,
-            value,
             constant: false,
             not_null: false,
             alias_of: None,
             cursor: None,
         });
+        self.values.push(value);
+    }
+
+    /// Removes all variables after the first `count`.
+    pub(crate) fn truncate_variables(&mut self, count: usize) {
+        self.variables.truncate(count);
+        self.values.truncate(count);
     }
 
     pub(crate) fn declare(
@@ -76,7 +73,7 @@ impl Interpreter<'_> {
         let Shape { ty, fields } = self.declared_type(&declaration.type_name)?;
         let (value, given) = match &declaration.default {
             None => (Datum::Null, SqlType::new(oid::UNKNOWN)),
-            Some(text) => self.evaluate(text)?,
+            Some(default) => self.evaluate(default)?,
         };
         self.variables.push(Variable {
             name: declaration.name.clone(),
@@ -84,12 +81,12 @@ impl Interpreter<'_> {
             ty,
             fields,
             is_record: ty.oid == oid::RECORD,
-            value: Datum::Null,
             constant: declaration.constant,
             not_null: declaration.not_null,
             alias_of: None,
             cursor: declaration.cursor.clone(),
         });
+        self.values.push(Datum::Null);
         self.store(self.variables.len() - 1, value, given)
     }
 
@@ -143,63 +140,6 @@ impl Interpreter<'_> {
             "22004",
             format!("null value cannot be assigned to variable \"{name}\" declared NOT NULL"),
         )
-    }
-
-    /// Every variable in scope; later ones hide earlier ones of the same name. The arguments come
-    /// first, as `$1`, `$2` ….
-    pub(crate) fn slots(&self) -> Vec<Slot> {
-        limits::check();
-        let mut slots: Vec<Slot> =
-            (0..self.arguments).map(|index| Slot::Variable { named: index, index }).collect();
-        if self.variables[..self.arguments].iter().all(|argument| argument.name != "found") {
-            slots.push(Slot::Found);
-        }
-        for (named, variable) in self.variables.iter().enumerate() {
-            let index = variable.alias_of.unwrap_or(named);
-            let fields = self.variables[index].fields.as_ref().map_or(0, Vec::len);
-            slots.extend((0..fields).map(|field| Slot::Field { named, index, field }));
-            if named >= self.arguments {
-                slots.push(Slot::Variable { named, index });
-            }
-        }
-        slots
-    }
-
-    pub(crate) fn value_in(&self, slot: Slot) -> Datum {
-        match slot {
-            Slot::Found => Datum::Bool(self.found),
-            Slot::Variable { index, .. } => self.variables[index].value.clone(),
-            Slot::Field { index, field, .. } => match &self.variables[index].value {
-                Datum::Record(values) => values.get(field).map_or(Datum::Null, |one| one.1.clone()),
-                _ => Datum::Null,
-            },
-        }
-    }
-
-    /// The name, type and value of each variable that [`Interpreter::slots`] lists, in the form in
-    /// which they are passed to SQL.
-    pub(crate) fn bindings(&self) -> Vec<Binding> {
-        let binding = |slot: Slot| {
-            let (qualifier, name, ty) = match slot {
-                Slot::Found => (Some(&self.signature.name), "found", SqlType::new(oid::BOOL)),
-                Slot::Variable { named, index } => {
-                    let named = &self.variables[named];
-                    (named.qualifier.as_ref(), named.name.as_str(), self.variables[index].ty)
-                }
-                Slot::Field { named, index, field } => {
-                    let fields = self.variables[index].fields.as_deref().unwrap_or_default();
-                    (Some(&self.variables[named].name), fields[field].0.as_str(), fields[field].1)
-                }
-            };
-            Binding {
-                qualifiers: qualifier.into_iter().cloned().collect(),
-                bare: !matches!(slot, Slot::Field { .. }),
-                name: name.to_owned(),
-                ty,
-                value: self.value_in(slot),
-            }
-        };
-        self.slots().into_iter().map(binding).collect()
     }
 
     /// The variable that a dotted name starts with, and the field names after it.
@@ -268,27 +208,27 @@ impl Interpreter<'_> {
                     .position(|field| field.0 == *name)
                     .ok_or_else(|| variable.missing_field(name))?;
                 let row =
-                    self.with_field(&variable.value, fields, position, rest, (value, given))?;
+                    self.with_field(&self.values[index], fields, position, rest, (value, given))?;
                 self.host.coerce(row, self.host.base_type(variable.ty).oid, variable.ty)?
             }
-            parts => self.replaced(&variable.value, variable.ty, parts, (value, given))?,
+            parts => self.replaced(&self.values[index], variable.ty, parts, (value, given))?,
         };
-        self.variables[index].value = changed;
+        self.values[index] = changed;
         Ok(())
     }
 
     /// Sets a whole variable. A record takes the type of its new value.
-    fn store(&mut self, index: usize, value: Datum, given: SqlType) -> SqlResult<()> {
+    pub(crate) fn store(&mut self, index: usize, value: Datum, given: SqlType) -> SqlResult<()> {
         if self.variables[index].not_null && value.is_null() {
             return Err(self.null_not_allowed(&self.variables[index].name));
         }
         let variable = &mut self.variables[index];
         if !variable.is_record && variable.ty == SqlType::new(given.oid) {
-            variable.value = value;
+            self.values[index] = value;
             return Ok(());
         }
         if !variable.is_record {
-            variable.value = self.host.coerce(value, given.oid, variable.ty)?;
+            self.values[index] = self.host.coerce(value, given.oid, variable.ty)?;
             return Ok(());
         }
         (variable.ty, variable.fields) =
@@ -301,7 +241,7 @@ impl Interpreter<'_> {
                     return Err(error(sqlstate::DATATYPE_MISMATCH, message));
                 }
             };
-        variable.value = value;
+        self.values[index] = value;
         Ok(())
     }
 
@@ -361,7 +301,7 @@ impl Interpreter<'_> {
                 (variable.ty, variable.fields) =
                     (self.host.record_type(columns), Some(columns.to_vec()));
             }
-            variable.value = value;
+            self.values[index] = value;
             return Ok(());
         }
         self.check_width(columns.len(), targets.len())?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use catalog::{Routine, bound};
 use parking_lot::Mutex;
-use procedures::Block;
+use procedures::{Block, Scopes, StatementId};
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
@@ -20,9 +20,16 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::parse;
 use crate::execution::session_cell::SessionCell;
 
-/// A function's cached plans, keyed by the statement's text and the names and types of its
-/// variables.
-pub type Plans = Arc<Mutex<HashMap<String, Arc<CachedStatement>>>>;
+/// A function's cached plans.
+pub type Plans = Arc<Mutex<HashMap<PlanKey, Arc<CachedStatement>>>>;
+
+#[derive(PartialEq, Eq, Hash)]
+pub enum PlanKey {
+    /// A statement that is written in a PL/pgSQL body.
+    Numbered(StatementId),
+    /// The text of any other statement, followed by the names and types of its variables.
+    Text(String),
+}
 
 pub struct CachedStatement {
     /// The parsed statement, kept for making custom plans.
@@ -44,6 +51,8 @@ pub enum Body {
 pub struct Compiled {
     pub body: Body,
     pub plans: Plans,
+    /// The scopes of a PL/pgSQL body, to which the keys of `plans` refer.
+    pub scopes: Scopes,
     /// The role, `change_epoch` and `settings_epoch` under which the function was compiled. The
     /// entry is reused only while all three are unchanged.
     conditions: (Oid, u64, u64),
@@ -91,7 +100,8 @@ pub(super) fn compiled_routine(
         return Ok(known);
     }
     let body = parse_body(environment, routine)?;
-    let compiled = Arc::new(Compiled { body, plans: Plans::default(), conditions });
+    let compiled =
+        Arc::new(Compiled { body, plans: Plans::default(), scopes: Scopes::default(), conditions });
     if let Some(cache) = cache {
         cache.lock().insert(routine.oid, Arc::clone(&compiled));
     }

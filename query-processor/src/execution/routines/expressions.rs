@@ -94,7 +94,7 @@ impl Expression for SimpleExpression {
 
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {
         let scope = Scope::detached(&*self.environment, values, &[]);
-        limits::catch(|| evaluate(self.expression(), &[], &scope)).map_err(without_position)
+        evaluate(self.expression(), &[], &scope).map_err(without_position)
     }
 
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)> {

@@ -18,13 +18,13 @@ pub(super) fn run_locking(
     call: &Call,
     mut plan: Arc<Statement>,
     replan: impl Fn() -> SqlResult<Arc<Statement>>,
-    parameters: Vec<Datum>,
+    parameters: &[Datum],
     limit: usize,
 ) -> SqlResult<Rows> {
     if !call.is_volatile() {
         return match lock_plan_in_function(&call.environment(), &plan)? {
             Changes::Definitions => Err(stale_schema()),
-            Changes::None | Changes::Rows => call.run(plan, parameters, limit),
+            Changes::None | Changes::Rows => call.run(plan, parameters.to_vec(), limit),
         };
     }
     call.environment().attempt.forget();
@@ -42,7 +42,7 @@ pub(super) fn run_locking(
             Changes::Definitions => return Err(stale_schema()),
         }
         let start = takes_row_locks(&plan).then(|| begin_attempt(&environment, Runner::Function));
-        let result = call.run(Arc::clone(&plan), parameters.clone(), limit);
+        let result = call.run(Arc::clone(&plan), parameters.to_vec(), limit);
         if let Some((start, _)) = start.zip(environment.attempt.end()) {
             undo_attempt(&environment, &start)?;
             continue;

@@ -19,12 +19,12 @@ mod utility;
 use catalog::Routine;
 use functions::RoutineCall;
 use functions::type_catalog::{is_polymorphic, name_of};
-use procedures::{Argument, CompileContext, Interpreter, Returns, Signature};
+use procedures::{Argument, CompileContext, Interpreter, Returns, Scopes, Signature};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::privileges::superseded::check_superseded_call;
-use crate::execution::routines::compiled::{Body, Plans, compiled_routine, with_escapes};
+use crate::execution::routines::compiled::{Body, Compiled, compiled_routine, with_escapes};
 use crate::execution::routines::statements::{Call, Source, fields_of, refused};
 
 /// The deepest nesting of function calls.
@@ -47,7 +47,8 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
         procedure: false,
         routine: 0,
     };
-    Interpreter::new(&call, &signature, Vec::new()).run(&block).map(|_| ())
+    let scopes = Scopes::default();
+    Interpreter::new(&call, &signature, &scopes, Vec::new()).run(&block).map(|_| ())
 }
 
 /// Runs a user-defined function.
@@ -126,7 +127,7 @@ fn execute(
             sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
         }
         Body::Procedural(block) => {
-            run_plpgsql(inner, declared, routine, (block, plans), fields, arguments)?
+            run_plpgsql(inner, declared, routine, (block, &compiled), fields, arguments)?
         }
     };
     if !routine.returns_set {
@@ -148,7 +149,7 @@ fn run_plpgsql(
     mut environment: StatementEnvironment,
     declared: &Routine,
     routine: &Routine,
-    (block, plans): (&procedures::Block, &Plans),
+    (block, compiled): (&procedures::Block, &Compiled),
     fields: Option<Vec<SqlType>>,
     arguments: &[Datum],
 ) -> SqlResult<Vec<Datum>> {
@@ -183,8 +184,9 @@ fn run_plpgsql(
             output: matches!(argument.mode, 'o' | 'b' | 't'),
         })
         .collect();
-    let call = Call::for_block(environment, routine.volatility == 'v', block).sharing(plans);
-    let mut interpreter = Interpreter::new(&call, &signature, arguments);
+    let call =
+        Call::for_block(environment, routine.volatility == 'v', block).sharing(&compiled.plans);
+    let mut interpreter = Interpreter::new(&call, &signature, &compiled.scopes, arguments);
     if is_polymorphic(declared.result) {
         interpreter.declare_result();
     }

@@ -20,13 +20,15 @@ pub fn run<'t>(
         .iter()
         .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
     let inputs = given.zip(arguments).filter(|(argument, _)| argument.mode != 'o');
+    let values: Vec<Datum> = inputs.clone().map(|(_, value)| value.clone()).collect();
     let bindings: Vec<Binding> = inputs
-        .map(|(argument, value)| Binding {
+        .enumerate()
+        .map(|(parameter, (argument, _))| Binding {
             qualifiers: vec![routine.name.clone()],
             bare: !argument.name.is_empty(),
             name: argument.name.clone(),
             ty: SqlType::new(argument.type_oid),
-            value: value.clone(),
+            parameter,
         })
         .collect();
     let (mut last, count) = (Rows::default(), statements.len());
@@ -36,17 +38,15 @@ pub fn run<'t>(
             true => usize::MAX,
             false => 1,
         };
-        last = call.execute_source(source, &bindings, limit).map(|(_, rows)| rows).map_err(
-            |failure| {
-                let inner = failure
-                    .fields()
-                    .context
-                    .as_ref()
-                    .map_or(String::new(), |inner| format!("{inner}\n"));
-                failure
-                    .context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
-            },
-        )?;
+        let executed = call.execute_source(source, &bindings, values.clone(), limit);
+        last = executed.map(|(_, rows)| rows).map_err(|failure| {
+            let inner = failure
+                .fields()
+                .context
+                .as_ref()
+                .map_or(String::new(), |inner| format!("{inner}\n"));
+            failure.context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
+        })?;
     }
     if routine.result == oid::VOID {
         let passes_void_on =

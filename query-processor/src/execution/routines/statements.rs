@@ -11,7 +11,7 @@ use planner::expression::Expr;
 use planner::plan::StatementKind;
 use procedures::{
     Binding, Command, Direction, Expression, Host, NewCursor, Rows, Shape, SliceBounds,
-    VariableConflict,
+    StatementId, VariableConflict,
 };
 use protocol::threshold::Threshold;
 use syntax::ast::{self, FetchDirection, Statement};
@@ -25,7 +25,7 @@ use crate::execution::lock_visibility::{catch_up_in_function, stale_schema};
 use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::prepared::is_planned;
 use crate::execution::privileges::follow_access_in_function;
-use crate::execution::routines::compiled::{CachedStatement, Plans, with_escapes};
+use crate::execution::routines::compiled::{CachedStatement, PlanKey, Plans, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::session_requests;
 use crate::transaction::nesting::Suspension;
@@ -44,12 +44,40 @@ type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     Text(&'a str),
+    /// A statement of a PL/pgSQL body, whose id is its key in the plan cache.
+    Numbered(StatementId, &'a str),
     /// A statement of a function body that was parsed and resolved at CREATE FUNCTION. `position`,
     /// its index in the body, is its key in the plan cache.
     Bound {
         position: usize,
         syntax: &'a Statement,
     },
+}
+
+impl<'a> Source<'a> {
+    fn new(sql: &'a str, id: Option<StatementId>) -> Source<'a> {
+        id.map_or(Source::Text(sql), |id| Source::Numbered(id, sql))
+    }
+
+    fn key(self, variables: &[Binding]) -> PlanKey {
+        let mut key = match self {
+            Source::Numbered(id, _) => return PlanKey::Numbered(id),
+            Source::Text(sql) => sql.to_owned(),
+            Source::Bound { position, .. } => position.to_string(),
+        };
+        for variable in variables {
+            key.push('\0');
+            key.push_str(&variable.name);
+            let mut digits = itoa::Buffer::new();
+            let Binding { ty, parameter, .. } = variable;
+            for number in [i64::from(ty.oid), ty.modifier.into(), *parameter as i64] {
+                key.push('\0');
+                key.push_str(digits.format(number));
+            }
+            key.extend(variable.qualifiers.iter().map(String::as_str));
+        }
+        PlanKey::Text(key)
+    }
 }
 
 /// Runs the SQL statements of one function call.
@@ -180,35 +208,29 @@ impl Call {
     }
 
     /// Plans a statement with these PL/pgSQL variables as its parameters. If the statement reads no
-    /// table, the plan is valid for any values of the variables.
-    fn plan(&self, source: Source<'_>, variables: &[Binding]) -> SqlResult<Planned> {
-        let mut key = match source {
-            Source::Text(sql) => sql.to_owned(),
-            Source::Bound { position, .. } => position.to_string(),
-        };
-        for variable in variables {
-            key.push('\0');
-            key.push_str(&variable.name);
-            let mut digits = itoa::Buffer::new();
-            for number in [i64::from(variable.ty.oid), variable.ty.modifier.into()] {
-                key.push('\0');
-                key.push_str(digits.format(number));
-            }
-            key.extend(variable.qualifiers.iter().map(String::as_str));
-        }
+    /// table or `values` is empty, the plan is valid for any values of the variables.
+    fn plan(
+        &self,
+        source: Source<'_>,
+        variables: &[Binding],
+        values: &[Datum],
+    ) -> SqlResult<Planned> {
+        let key = source.key(variables);
         // Get the environment before the cache lookup, because that call clears the plan cache if
         // the catalog or a setting has changed.
         let environment = self.environment();
         let known = self.plans.lock().get(&key).cloned();
         if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
-            return self.choose_plan(&known, variables).map(Planned::Rows);
+            return self.choose_plan(&known, variables, values).map(Planned::Rows);
         }
         let statement = match source {
             Source::Bound { syntax, .. } => syntax.clone(),
-            Source::Text(sql) => match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
-                Ok([one]) => one.statement,
-                Err(several) => return Ok(Planned::Script(several)),
-            },
+            Source::Text(sql) | Source::Numbered(_, sql) => {
+                match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
+                    Ok([one]) => one.statement,
+                    Err(several) => return Ok(Planned::Script(several)),
+                }
+            }
         };
         match statement {
             Statement::Explain(explain) if is_planned(&explain.statement) => {
@@ -225,7 +247,7 @@ impl Call {
                     plans.insert(key, Arc::clone(&cached));
                 }
                 drop(plans);
-                self.choose_plan(&cached, variables).map(Planned::Rows)
+                self.choose_plan(&cached, variables, values).map(Planned::Rows)
             }
         }
     }
@@ -234,14 +256,14 @@ impl Call {
         &self,
         CachedStatement { syntax, generic }: &CachedStatement,
         variables: &[Binding],
+        values: &[Datum],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
         // A statement that reads no table always gets the generic plan, because the PL/pgSQL
         // interpreter caches the plan of a simple expression and reuses it for other values.
         if generic.is_final() || generic.plan.relations.is_empty() {
             return Ok(Arc::clone(&generic.plan));
         }
-        let values: Vec<Datum> = variables.iter().map(|variable| variable.value.clone()).collect();
-        let custom = generic.custom_plan(&values, || self.make_plan(syntax, variables, &values))?;
+        let custom = generic.custom_plan(values, || self.make_plan(syntax, variables, values))?;
         Ok(custom.unwrap_or_else(|| Arc::clone(&generic.plan)))
     }
 
@@ -261,15 +283,17 @@ impl Call {
         variables: &[Binding],
         values: &[Datum],
     ) -> SqlResult<planner::plan::Statement> {
-        let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
+        let mut types: Vec<Oid> = vec![0; variables.len()];
+        for variable in variables {
+            types[variable.parameter] = variable.ty.oid;
+        }
         let names: Vec<Variable> = variables
             .iter()
-            .enumerate()
-            .map(|(parameter, variable)| Variable {
+            .map(|variable| Variable {
                 qualifiers: variable.qualifiers.clone(),
                 bare: variable.bare,
                 name: variable.name.clone(),
-                parameter,
+                parameter: variable.parameter,
                 ty: SqlType::with_modifier(variable.ty.oid, variable.ty.modifier),
                 conflicts: self.conflicts == VariableConflict::Error,
             })
@@ -296,6 +320,7 @@ impl Call {
         &self,
         source: Source<'_>,
         variables: &[Binding],
+        parameters: Vec<Datum>,
         limit: usize,
     ) -> SqlResult<(Command, Rows)> {
         if self.volatile {
@@ -308,43 +333,46 @@ impl Call {
                 escaped = with_escapes(&self.environment().session, sql);
                 (Source::Text(&escaped), &*escaped)
             }
+            Source::Numbered(id, sql) => {
+                escaped = with_escapes(&self.environment().session, sql);
+                (Source::Numbered(id, &escaped), &*escaped)
+            }
             // A function body that was resolved at CREATE FUNCTION needs no SQL text. The text is
             // used only for utility statements and for strings of several statements, and such a
             // body has neither.
             Source::Bound { .. } => (source, ""),
         };
-        let plan = match self.plan(source, variables)? {
+        let plan = match self.plan(source, variables, &parameters)? {
             Planned::Rows(plan) => plan,
             Planned::Utility(statement) => {
-                let rows = self.utility(*statement, sql, variables).map_err(without_position)?;
-                return Ok((Command::Utility, rows));
+                let rows = self.utility(*statement, sql, variables, parameters);
+                return Ok((Command::Utility, rows.map_err(without_position)?));
             }
             Planned::Explain(explain) => {
-                return Ok((Command::Query, self.explain(&explain, variables)?));
+                return Ok((Command::Query, self.explain(&explain, variables, parameters)?));
             }
             Planned::Script(statements) => {
                 let nothing = (Command::Utility, Rows::default());
                 return statements.into_iter().try_fold(nothing, |_, one| {
-                    self.execute(&sql[one.text_range], variables, limit)
+                    self.execute(&sql[one.text_range], None, variables, parameters.clone(), limit)
                 });
             }
         };
         let command =
             if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
-        let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         // A SELECT that uses no table and no user-defined function is a plain expression, so it
         // skips the snapshot and locking below.
         let is_plain = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty();
         if !is_plain && self.environment().transaction.is_locking() {
-            let replan = || match self.plan(source, variables)? {
+            let replan = || match self.plan(source, variables, &parameters)? {
                 Planned::Rows(plan) => Ok(plan),
                 Planned::Utility(_) | Planned::Explain(_) | Planned::Script(_) => {
                     Err(stale_schema())
                 }
             };
-            let rows = super::locking::run_locking(self, plan, replan, parameters, limit);
+            let rows = super::locking::run_locking(self, plan, replan, &parameters, limit);
             return Ok((command, rows.map_err(without_position)?));
         }
         if is_plain || !self.volatile {
@@ -361,27 +389,32 @@ impl Call {
     }
 
     /// Runs EXPLAIN and returns its lines as rows.
-    fn explain(&self, explain: &ast::Explain, variables: &[Binding]) -> SqlResult<Rows> {
+    fn explain(
+        &self,
+        explain: &ast::Explain,
+        variables: &[Binding],
+        parameters: Vec<Datum>,
+    ) -> SqlResult<Rows> {
         if !self.volatile {
             return Err(refused("EXPLAIN is not allowed in a non-volatile function"));
         }
         let options = explain::Options::read(&explain.options).map_err(without_position)?;
         let environment = self.begin_statement();
-        let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
             let epoch = environment.estimates_epoch();
             let planned = self.make_plan(&explain.statement, variables, &[])?;
             let generic = GenericPlan::new(planned, epoch, &environment);
             let syntax = explain.statement.clone();
-            let plan = self.choose_plan(&CachedStatement { syntax, generic }, variables)?;
+            let cached = CachedStatement { syntax, generic };
+            let plan = self.choose_plan(&cached, variables, &parameters)?;
             if options.analyze && environment.modes.is_read_only() {
                 crate::execution::transaction_modes::check_read_only(&plan)?;
             }
             Ok(plan)
         };
-        let lines =
-            explain::run(plan, parameters, &environment, &options).map_err(without_position)?;
+        let lines = explain::run(plan, parameters.clone(), &environment, &options)
+            .map_err(without_position)?;
         environment.transaction.finish_statement();
         let rows: Vec<Row> = lines.into_iter().map(|line| vec![Datum::text(line)]).collect();
         let column = explain::column(&explain.options);
@@ -469,20 +502,23 @@ impl Host for Call {
     fn execute(
         &self,
         sql: &str,
+        id: Option<StatementId>,
         variables: &[Binding],
+        values: Vec<Datum>,
         limit: usize,
     ) -> SqlResult<(Command, Rows)> {
-        self.execute_source(Source::Text(sql), variables, limit)
+        self.execute_source(Source::new(sql, id), variables, values, limit)
     }
 
     fn prepare(
         &self,
         sql: &str,
+        id: Option<StatementId>,
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
         let (environment, epoch) = self.environment_with_epoch();
-        let planned =
-            self.plan(Source::Text(&with_escapes(&environment.session, sql)), variables)?;
+        let sql = with_escapes(&environment.session, sql);
+        let planned = self.plan(Source::new(&sql, id), variables, &[])?;
         let Planned::Rows(plan) = planned else { return Ok(None) };
         Ok(SimpleExpression::new(plan, environment, epoch).map(|simple| Box::new(simple) as Box<_>))
     }
@@ -646,7 +682,7 @@ pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oi
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);
     let call = Call::new(Arc::new(inner), false, VariableConflict::UseColumn);
-    let result = call.query(sql, &[], usize::MAX)?;
+    let result = call.query(sql, &[], Vec::new(), usize::MAX)?;
     Ok((result.columns.iter().map(|column| column.1.oid).collect(), result.rows))
 }
 

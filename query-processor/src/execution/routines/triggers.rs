@@ -114,7 +114,7 @@ fn select_of(expr: ast::Expr) -> ast::Statement {
 }
 
 fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResult<bool> {
-    let mut bindings = Vec::new();
+    let (mut bindings, mut parameters) = (Vec::new(), Vec::new());
     for (name, row) in [("old", firing.old), ("new", firing.new)] {
         let Datum::Record(values) = record(firing.relation, row) else { continue };
         let fields = fields_of(firing.relation);
@@ -128,25 +128,28 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
                 bare: false,
                 name: field,
                 ty,
-                value: value.1.clone(),
+                parameter: parameters.len(),
             });
+            parameters.push(value.1.clone());
         }
         bindings.push(Binding {
             qualifiers: Vec::new(),
             bare: true,
             name: name.to_owned(),
             ty: SqlType::new(firing.relation.type_oid),
-            value: record(firing.relation, row),
+            parameter: parameters.len(),
         });
+        parameters.push(record(firing.relation, row));
     }
     let result = match bound::is_bound(condition) {
         true => {
             let owner = bound::Owner::Relation(firing.relation);
             let syntax =
                 select_of(bound::expression(&call.environment().catalog, owner, condition)?);
-            call.execute_source(Source::Bound { position: 0, syntax: &syntax }, &bindings, 1)?.1
+            let source = Source::Bound { position: 0, syntax: &syntax };
+            call.execute_source(source, &bindings, parameters, 1)?.1
         }
-        false => call.query(&format!("SELECT {condition}"), &bindings, 1)?,
+        false => call.query(&format!("SELECT {condition}"), &bindings, parameters, 1)?,
     };
     Ok(matches!(result.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
 }
@@ -238,7 +241,7 @@ fn run(
         return Err(refused("SQL functions cannot be called as triggers"));
     };
     let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut result = Interpreter::new(&call, &signature, declared).run(block)?;
+    let mut result = Interpreter::new(&call, &signature, &compiled.scopes, declared).run(block)?;
 
     Ok(match result.pop() {
         Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),

@@ -20,6 +20,7 @@ impl Call {
         statement: Statement,
         sql: &str,
         variables: &[Binding],
+        values: Vec<Datum>,
     ) -> SqlResult<Rows> {
         session_requests::check(&statement)?;
         if !self.is_volatile() {
@@ -61,7 +62,7 @@ impl Call {
                     .map(|()| Rows::default())
             }
             Statement::CreateTableAs(create) if self.needs_variables(create, variables) => {
-                self.create_table_as(create, variables)
+                self.create_table_as(create, variables, values)
             }
             _ => self.in_session(statement, sql),
         }
@@ -85,7 +86,12 @@ impl Call {
 
     /// Runs CREATE TABLE AS with a query that refers to PL/pgSQL variables. DDL cannot have
     /// parameters, so the table is created empty and then filled by an INSERT.
-    fn create_table_as(&self, create: &CreateTableAs, variables: &[Binding]) -> SqlResult<Rows> {
+    fn create_table_as(
+        &self,
+        create: &CreateTableAs,
+        variables: &[Binding],
+        values: Vec<Datum>,
+    ) -> SqlResult<Rows> {
         let (before, name) = (self.environment(), create.name.name());
         let plan = self.plan_parsed(&create.source, variables)?;
         let format_type = functions::tables::functions_named("format_type")[0];
@@ -122,7 +128,7 @@ impl Call {
         }
         let target = catalog::qualified(&after.schema_name(table.schema).unwrap_or_default(), name);
         let query = syntax::deparse(&create.source).unwrap_or_default();
-        self.query(&format!("INSERT INTO {target} {query}"), variables, 0)
+        self.query(&format!("INSERT INTO {target} {query}"), variables, values, 0)
     }
 
     /// The variables that a CALL passes for the procedure's output parameters.

@@ -387,3 +387,181 @@ async fn cursor_in_a_domain_check_during_type_input_fails_without_hanging() {
     assert_eq!(rows(&client, "select 1::checked").await, ["1"]);
     assert_eq!(failure(&client, "select '{1}'::checked[]").await, "0A000");
 }
+
+#[tokio::test]
+async fn statements_follow_a_record_that_changes_shape() {
+    let (_server, client) = start(
+        "create function shapes(queries text[]) returns text language plpgsql as $$
+         declare r record; later int := 7; one text; got text; seen text := '';
+         begin
+             foreach one in array queries loop
+                 execute one into r;
+                 select concat(r.b, later) into got;
+                 seen := concat(seen, r.b, later, '/', got, ';');
+             end loop;
+             return seen;
+         end $$",
+    )
+    .await;
+    let queries = "select shapes(array['select 1 as a, 2 as b', 'select 3 as b, 4 as a',
+        'select true as c, 0 as d, 2.5 as b', 'select 5 as a, 6 as b'])";
+    assert_eq!(rows(&client, queries).await, ["27/27;37/37;2.57/2.57;67/67;"]);
+    let missing = "select shapes(array['select 1 as b', 'select 1 as a'])";
+    assert_eq!(failure(&client, missing).await, "42703");
+}
+
+#[tokio::test]
+async fn record_may_take_more_shapes_than_a_function_caches() {
+    let (_server, client) = start(
+        "create function sums() returns text language plpgsql as $$
+         declare r record; assigned int := 0; selected int := 0;
+         begin
+             for i in 1..300 loop
+                 execute format('select 0 as c%s, %s as v', i, i) into r;
+                 assigned := assigned + r.v;
+                 select selected + r.v into selected;
+             end loop;
+             return concat(assigned, ' ', selected);
+         end $$",
+    )
+    .await;
+    assert_eq!(rows(&client, "select sums()").await, ["45150 45150"]);
+}
+
+#[tokio::test]
+async fn trigger_function_serves_two_tables_in_one_statement() {
+    let (_server, client) = start(
+        "create table narrow (v int); create table wide (note text, v numeric);
+         create table seen (entry text);
+         create function doubled() returns trigger language plpgsql as $$ begin
+             new.v := new.v * 2;
+             insert into seen values (concat(tg_table_name, ' ', new.v));
+             return new; end $$;
+         create trigger d before insert on narrow for each row execute function doubled();
+         create trigger d before insert on wide for each row execute function doubled()",
+    )
+    .await;
+    let fill = "do $$ begin for i in 1..2 loop
+        insert into narrow values (i); insert into wide values ('x', i + 0.25); end loop; end $$";
+    run(&client, fill).await;
+    assert_eq!(
+        rows(&client, "select entry from seen order by entry").await,
+        ["narrow 2", "narrow 4", "wide 2.50", "wide 4.50"]
+    );
+}
+
+#[tokio::test]
+async fn polymorphic_and_recursive_calls_keep_their_own_variables() {
+    let (_server, client) = start(
+        "create function power_of(base anyelement, n int) returns anyelement language plpgsql as $$
+         declare rest base%type;
+         begin
+             if n = 1 then return base; end if;
+             select power_of(base, n - 1) into rest;
+             rest := rest * base;
+             return rest;
+         end $$",
+    )
+    .await;
+    let powers = "select power_of(2, 5), power_of(1.5, 2), power_of(65536::int8, 3)";
+    assert_eq!(rows(&client, powers).await, ["32|2.25|281474976710656"]);
+}
+
+#[tokio::test]
+async fn expressions_read_aliases_found_and_shadowed_variables() {
+    let (_server, client) = start(
+        "create function names(int) returns text language plpgsql as $$
+         <<top>> declare given alias for $1; n int := 10; seen text := '';
+         begin
+             for i in 1..2 loop
+                 perform 1 where i = 2;
+                 given := given + 1;
+                 declare n int := i;
+                 begin
+                     seen := concat(seen, $1, ' ', given, ' ', found::int, ' ', top.n + n, ';');
+                 end;
+             end loop;
+             return seen;
+         end $$",
+    )
+    .await;
+    assert_eq!(rows(&client, "select names(4)").await, ["5 5 0 11;6 6 1 12;"]);
+}
+
+#[tokio::test]
+async fn loop_follows_changes_of_search_path_role_and_catalog() {
+    let (_server, client) = start(
+        "create schema s1; create table s1.t (v int); insert into s1.t values (1);
+         create schema s2; create table s2.t (v text); insert into s2.t values ('two');
+         create role r1; create role r2;
+         create function paths() returns text language plpgsql as $$
+         declare got text; seen text := '';
+         begin
+             for i in 1..2 loop
+                 perform set_config('search_path', concat('s', i), true);
+                 select v into got from t;
+                 seen := concat(seen, current_schema(), ' ', got, ';');
+             end loop;
+             return seen;
+         end $$;
+         create function roles() returns text language plpgsql as $$
+         declare seen text := '';
+         begin
+             for i in 1..2 loop
+                 execute concat('set local role r', i);
+                 seen := concat(seen, current_user, ';');
+             end loop;
+             return seen;
+         end $$;
+         create function tables() returns text language plpgsql as $$
+         declare got text; seen text := '';
+         begin
+             for i in 1..2 loop
+                 execute format('create table fresh as select %s as v', i);
+                 select v into got from fresh;
+                 seen := concat(seen, got, ';');
+                 drop table fresh;
+             end loop;
+             return seen;
+         end $$",
+    )
+    .await;
+    assert_eq!(rows(&client, "select paths()").await, ["s1 1;s2 two;"]);
+    assert_eq!(rows(&client, "select roles()").await, ["r1;r2;"]);
+    assert_eq!(rows(&client, "select tables()").await, ["1;2;"]);
+}
+
+#[tokio::test]
+async fn repeated_assignment_keeps_its_checks() {
+    let (_server, client) = start(
+        "create function checked() returns text language plpgsql as $$
+         declare required int not null := 0; small int2; seen text := '';
+         begin
+             for i in 1..3 loop
+                 begin required := nullif(i, 3);
+                 exception when others then seen := concat(seen, sqlstate, ' '); end;
+                 begin small := i * 15000;
+                 exception when others then seen := concat(seen, sqlstate, ' '); end;
+             end loop;
+             return concat(seen, required, ' ', small);
+         end $$",
+    )
+    .await;
+    assert_eq!(rows(&client, "select checked()").await, ["22004 22003 2 30000"]);
+}
+
+#[tokio::test]
+async fn limit_exceeded_in_an_assignment_ends_the_enclosing_handler() {
+    let (_server, client) = start("select 1").await;
+    // The final RAISE is outside both handlers, so it has no error to raise again.
+    let block = "do $$ declare n int := 30000; q tsquery; begin
+        begin
+            begin n := n / 0;
+            exception when division_by_zero then q := plainto_tsquery('simple', repeat('a ', n));
+            end;
+        exception when statement_too_complex then n := 0;
+        end;
+        if n = 0 then raise; end if;
+    end $$";
+    assert_eq!(failure(&client, block).await, "0Z002");
+}
