@@ -3,8 +3,9 @@
 //!
 //! A snapshot's timestamp is the upper bound (`latest`) of the reading node's clock, regardless of
 //! what its storage has applied. A commit is acknowledged once the lower bound (`earliest`) of its
-//! leader's clock has passed the commit timestamp. So a read misses an acknowledged write exactly
-//! if it begins on a node whose clock has not reached that timestamp. This module arranges that:
+//! leader's or its coordinator's clock has passed the commit timestamp. So a read misses an
+//! acknowledged write exactly if it begins on a node whose clock has not reached that timestamp.
+//! This module arranges that:
 //!
 //! | condition | arrangement |
 //! | --- | --- |

@@ -75,7 +75,12 @@ impl DeliveryWatch {
 
 impl Drop for DeliveryWatch {
     fn drop(&mut self) {
-        self.awaited.senders.lock().remove(&self.key);
+        self.receiver.close();
+        let mut senders = self.awaited.senders.lock();
+        // A sender that is still open belongs to a watch that has displaced this one.
+        if senders.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
+            senders.remove(&self.key);
+        }
     }
 }
 
@@ -143,8 +148,8 @@ mod tests {
     fn displaced_delivery_watch_reports_no_commit() {
         let awaited = Arc::new(AwaitedCommits::default());
         let [first, second] = [1, 1].map(|number| awaited.watch(id(number), SNAPSHOT));
-        awaited.notify(&[entry(&[1])]);
         assert_eq!(first.delivered().now_or_never(), Some(None));
+        awaited.notify(&[entry(&[1])]);
         assert_eq!(second.delivered().now_or_never(), Some(Some(Timestamp(11))));
     }
 }

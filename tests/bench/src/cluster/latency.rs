@@ -115,7 +115,7 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
     };
     for (region, home, kind) in CASES {
         let what = format!("{}, {kind} keys", HOMES[region]);
-        let goal = Goal::AtMost(if region == home { trip } else { 2.0 * trip });
+        let goal = Goal::AtMost(if region == home { trip } else { 1.6 * trip });
         let millis = sample(region, home, Operation::Commit).await?;
         report.add_median(&format!("{what}: COMMIT"), &millis, "ms", goal);
         let millis = sample(region, home, Operation::Update).await?;
