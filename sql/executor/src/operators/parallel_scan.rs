@@ -162,7 +162,7 @@ impl RowReader {
         }
         let width = self.columns.len();
         let rows = (0..read.rows).map(|row| &values[row * width..(row + 1) * width]);
-        let batch = match partial.groups(rows.clone())? {
+        let batch = match partial.groups(rows.clone(), read.more)? {
             Some(groups) => PartBatch::Groups(groups, read.rows),
             None => PartBatch::Rows(rows.map(<[Datum]>::to_vec).collect()),
         };

@@ -3,7 +3,7 @@
 //! A batch of a thousand rows often has only a few groups. The helper aggregates the batch and
 //! returns the partial states ([`functions::definition::Accumulator::state`]), which the statement
 //! merges into its own groups. This requires aggregates whose result does not depend on how the
-//! rows are divided, which excludes floating-point sums. Once a batch has too many groups to
+//! rows are divided, which excludes floating-point sums. Once a full batch has too many groups to
 //! benefit, it and all later batches are returned as rows.
 //!
 //! Filters, projections and hash joins may lie between the scan and the aggregation. The helper
@@ -51,8 +51,8 @@ pub struct PartialProgram {
     exec: Vec<Datum>,
     in_sets: FastMap<usize, Arc<InSet>>,
     array_sets: Arc<ArraySets>,
-    /// Set once a batch had too many groups or too many join matches. Later batches are then passed
-    /// on unaggregated.
+    /// Set once a full batch had too many groups, or any batch too many join matches. Later batches
+    /// are then passed on unaggregated.
     is_disabled: AtomicBool,
 }
 
@@ -111,9 +111,13 @@ impl PartialProgram {
 
     /// Aggregates one batch of scanned rows into partial groups. Returns `None` if the caller
     /// should pass the rows on unaggregated instead.
+    ///
+    /// `is_full` is false for the last batch of a part. That batch may have any number of rows, so
+    /// its rows per group say nothing about other batches.
     pub fn groups<'a>(
         &self,
         rows: impl ExactSizeIterator<Item = &'a [Datum]>,
+        is_full: bool,
     ) -> SqlResult<Option<Vec<PartialGroup>>> {
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec)
             .with_sets(&self.in_sets, &self.array_sets);
@@ -128,12 +132,18 @@ impl PartialProgram {
             positions: HashTable::new(),
             groups: Vec::new(),
             last: None,
-            has_failed: false,
+            refusal: None,
         };
         let mut run = self.pipeline.run(&scope, VISITS_MAX.get() as u64);
         for row in rows {
             if !run.push(row, &mut |row| batch.add(row, &scope))? {
-                if !batch.has_failed {
+                let disables = match batch.refusal {
+                    Some(Refusal::TooManyGroups) => is_full,
+                    Some(Refusal::FailedGroup) => false,
+                    // The run has visited too many rows of hash tables.
+                    None => true,
+                };
+                if disables {
                     self.is_disabled.store(true, Ordering::Relaxed);
                 }
                 return Ok(None);
@@ -160,8 +170,15 @@ struct BatchGroups<'a> {
     /// The group of the previous row. It is tried before the hash table, because adjacent rows
     /// often belong to the same group.
     last: Option<usize>,
-    /// Whether a row raised an error that marks its group as failed.
-    has_failed: bool,
+    refusal: Option<Refusal>,
+}
+
+/// The reason why [`BatchGroups::add`] has refused a row.
+#[derive(Clone, Copy)]
+enum Refusal {
+    TooManyGroups,
+    /// The row raised an error that marks its group as failed.
+    FailedGroup,
 }
 
 struct OpenGroup {
@@ -191,7 +208,10 @@ impl BatchGroups<'_> {
             };
             let position = match position {
                 Some(position) => position,
-                None if groups.len() >= self.groups_max => return Ok(false),
+                None if groups.len() >= self.groups_max => {
+                    self.refusal = Some(Refusal::TooManyGroups);
+                    return Ok(false);
+                }
                 None => {
                     let position = groups.len();
                     self.positions.insert_unique(hash, position, |&position| groups[position].hash);
@@ -207,7 +227,7 @@ impl BatchGroups<'_> {
                     // The statement's thread hits the same error in the unaggregated rows, and
                     // marks the row's group as failed.
                     Err(error) if grouping.marks(&error) => {
-                        self.has_failed = true;
+                        self.refusal = Some(Refusal::FailedGroup);
                         return Ok(false);
                     }
                     Err(error) => return Err(error),
