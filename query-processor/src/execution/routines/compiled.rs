@@ -99,7 +99,10 @@ pub(super) fn compiled_routine(
     if let Some(known) = known.filter(|known| known.conditions == conditions) {
         return Ok(known);
     }
-    let body = parse_body(environment, routine)?;
+    // `routine` comes from the calling statement's catalog, and a function may have replaced it
+    // since. Later statements reuse the entry, so it must hold the body that is current now.
+    let current = environment.catalog.routine(routine.oid).map_or(routine, |found| &**found);
+    let body = parse_body(environment, current)?;
     let compiled =
         Arc::new(Compiled { body, plans: Plans::default(), scopes: Scopes::default(), conditions });
     if let Some(cache) = cache {

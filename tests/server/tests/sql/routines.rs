@@ -565,3 +565,21 @@ async fn limit_exceeded_in_an_assignment_ends_the_enclosing_handler() {
     end $$";
     assert_eq!(failure(&client, block).await, "0Z002");
 }
+
+#[tokio::test]
+async fn function_replaced_during_a_statement_runs_its_new_body() {
+    let (_server, client) = start(
+        "create function answer() returns text language plpgsql as 'begin return 1; end';
+         create function redefine() returns int language plpgsql as $$ begin
+             create or replace function answer() returns text language plpgsql
+                 as 'begin return 2; end';
+             return 0;
+         end $$;
+         create function afterwards() returns text language plpgsql as $$ begin
+             perform redefine(), answer();
+             return answer();
+         end $$",
+    )
+    .await;
+    assert_eq!(rows(&client, "select afterwards()").await, ["2"]);
+}
