@@ -6,11 +6,11 @@
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp that needs it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// How far above a timestamp the ceiling is set when it is raised in order to close that timestamp.
-/// If the normal distance (`stride_nanos`) is smaller, it is used instead. This value limits
-/// failover time: a new leader commits nothing until the clock has passed the previous leader's
-/// ceiling. So while timestamps are being closed for readers, a failover takes between two thirds
-/// of this duration and all of it.
+/// The distance by which a new ceiling exceeds a timestamp that the shard was asked to close. If
+/// the normal distance (`stride_nanos`) is smaller, that is used instead. This value limits
+/// failover time, because a new leader commits nothing until the clock has passed the previous
+/// leader's ceiling. While timestamps are being closed for readers, a failover therefore takes
+/// between two thirds of this duration and all of it.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
 /// A shard votes only if its ceiling is at least this far ahead, so that the deciding shard has
 /// time to choose a commit timestamp under it.
@@ -124,7 +124,8 @@ pub enum Mutation {
     /// Injected bug: a shard that has voted for a transaction and receives no decision treats the
     /// transaction as aborted.
     AbortOnLostDecision,
-    /// The shard may give a new commit the highest timestamp that it has already used.
+    /// Injected bug: the shard may give a new commit the highest timestamp that it has already
+    /// used.
     ReuseTimestamp,
     /// Injected bug: the adjudicator skips the conflict check for written keys.
     SkipWriteCheck,

@@ -24,7 +24,7 @@ const NONE: u32 = u32::MAX;
 const FIRST_SLOTS: usize = 64;
 /// The sorted index is dropped after this many recorded keys without a range check.
 const SORTED_INDEX_IDLE_RECORDS: u64 = 200_000;
-/// The most expired entries that one call to `record` evicts.
+/// The maximum number of expired entries that one call to `record` evicts.
 const MAX_EXPIRED_PER_RECORD: usize = 4;
 /// The conflict history hashes tables into this many groups, and keeps the time of the last commit
 /// to each group. A range check can be skipped if its table's group has no commit since the
@@ -176,8 +176,8 @@ impl ConflictHistory {
         conflict(entry, class, tau_start)
     }
 
-    /// Finds a key in `start..end` that has a commit after `tau_start` which conflicts with reading
-    /// the range. Returns the key and that commit.
+    /// Checks a read of the range `start..end` for a conflict with a commit after `tau_start`.
+    /// Returns the conflicting key and that commit.
     pub fn check_range(
         &mut self,
         start: &[u8],

@@ -119,9 +119,9 @@ impl Outcomes {
         Some(floor)
     }
 
-    /// Returns the most recent outcomes that fit into `bytes`, oldest first, to hand them to the
-    /// next leader. Also returns the floor that this next leader needs, so that it refuses a
-    /// repetition of any omitted transaction as too old.
+    /// Returns the most recent outcomes that fit into `bytes`, oldest first, for the next leader.
+    /// Also returns the floor that the next leader must adopt. With that floor, it refuses a
+    /// repeated request as too old if the request's outcome was left out.
     pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         for &(id, floor) in self.finished.iter().rev() {

@@ -40,12 +40,12 @@ const RENEWAL: Duration = Duration::from_secs(1);
 const IDLE_RENEWALS: u32 = 4;
 /// How long a node's subscription to closed timestamps lasts unless it is renewed.
 const SUBSCRIPTION_MS: u64 = 3_000;
-/// Selects the quantile that estimates how late pushed closed timestamps arrive: of the last 16
-/// measured delays, the estimate is the one that has this many below it.
+/// Selects the quantile that estimates the delay of pushed closed timestamps. It is an index into
+/// the last 16 measured delays, sorted in ascending order.
 const DELAY_QUANTILE: usize = 14;
-/// When the clock comes within this distance of the watermark, the node has later timestamps closed
-/// in advance, so that new snapshots need not wait once the clock passes the watermark. On a busy
-/// node, closing a timestamp takes about this long.
+/// When the clock comes within this distance of the watermark, the node asks the shards to close
+/// later timestamps in advance. New snapshots then need not wait when the clock passes the current
+/// watermark. On a busy node, closing a timestamp takes about this long.
 const EXPIRY_NANOS: u64 = 500_000;
 
 /// A one-way message between nodes. The variant order is part of the wire format.
@@ -84,8 +84,8 @@ pub struct ClosedTimestampPusher {
     has_distant_readers: watch::Sender<bool>,
     /// The other nodes that are subscribed to this node's closed timestamps.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
-    /// For each other node that leads a shard: the delay with which the closed timestamps that it
-    /// pushes arrive at this node.
+    /// For each other node that leads a shard: how long its pushed closed timestamps take to reach
+    /// this node.
     delay: Mutex<BTreeMap<u64, Quantile>>,
     /// Whether a transaction has begun on this node since it last renewed its subscriptions to
     /// closed timestamps.
@@ -103,9 +103,9 @@ pub struct ClosedTimestampPusher {
 
 impl ClosedTimestampPusher {
     /// Starts the background tasks that send and receive closed timestamps, on the current runtime.
-    /// Received closed timestamps are passed to `sink`. The tasks publish through `reading_nodes`
-    /// which nodes subscribe to this node's closed timestamps, and through `has_distant_readers`
-    /// whether any of them is far away. The caller must register the result as
+    /// Received closed timestamps are passed to `sink`. The tasks set `reading_nodes` to the nodes
+    /// that subscribe to this node's closed timestamps, and `has_distant_readers` to whether any of
+    /// those nodes is far away. The caller must register the result as
     /// [`ServiceId::ClosedTimestampPush`].
     pub fn start(
         cluster: Cluster,

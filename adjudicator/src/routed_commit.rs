@@ -63,10 +63,10 @@ impl RoutedCommit {
         deciding_shard.is_none_or(|shard| self.router.leader(shard) == ShardLeader::Local)
     }
 
-    /// Lets the commit end without the deciding shard's reply. `delivered` yields `tau_commit` when
-    /// this node has delivered the transaction's entry. The commit wait follows on this node's
-    /// clock, and then `on_acknowledged` is called. A reply that arrives sooner still ends the
-    /// commit.
+    /// Lets the commit finish without the deciding shard's reply. `delivered` yields `tau_commit`
+    /// once the journal has delivered the transaction's entry on this node. This node then performs
+    /// the commit wait on its own clock, and calls `on_acknowledged`. If the reply arrives first,
+    /// it finishes the commit as usual.
     pub fn acknowledge_from(
         &mut self,
         delivered: impl Future<Output = Option<Timestamp>> + Send + 'static,

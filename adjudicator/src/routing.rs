@@ -24,9 +24,9 @@ use crate::task::{Peers, Published, Request};
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between leader lookups while a request waits for its shard to have a leader.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-/// How many times a multi-shard commit polls for the leader of a participating shard that currently
-/// has none, before it gives up sending its prepare request. The limit is enough to outlast the
-/// election in a planned leader transfer.
+/// How many times a multi-shard commit polls for a leader when a participating shard has none.
+/// After that, it gives up sending its prepare request to that shard. The limit is enough to
+/// outlast the election in a planned leader transfer.
 const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);

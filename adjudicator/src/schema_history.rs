@@ -20,8 +20,9 @@ struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableHistory(TableId, Changes);
 
-/// How a transaction's use of a table (`mine`) is affected by another transaction's use (`other`)
-/// that has committed or been voted for since the first transaction's snapshot.
+/// How this transaction's use of a table (`mine`) is affected by another transaction's use
+/// (`other`). The other transaction has committed, or received a yes vote, since this transaction's
+/// snapshot.
 ///
 /// A schema change does not conflict with a concurrent row write, but must commit with a later
 /// timestamp, like a write after a read.
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn row_writes_conflict_only_with_row_dependent_ddl() {
+    fn row_writes_conflict_only_with_ddl_that_depends_on_the_rows() {
         let mut history = SchemaHistory::new(8);
         history.record(Rows(T), Timestamp(10));
         assert!(!history.conflicts(Rows(T), Timestamp(1)));

@@ -28,8 +28,8 @@ const SLOW_NANOS: u64 = 4 * MILLI;
 /// A subscribing node counts as nearby if pushed closed timestamps reach it in less than this. A
 /// nearby node requests closed timestamps on demand, so it needs no frequent pushes.
 const NEAR_NANOS: u64 = 2 * MILLI;
-/// The delay of pushed closed timestamps that a subscribing node reports is capped at this value.
-/// No working cluster has a larger delay.
+/// The upper limit on the push delay that a subscriber reports. The push delay is the time that
+/// pushed closed timestamps take to reach the subscriber. No working cluster has a larger delay.
 const DELAY_MAX: u64 = 1_000 * MILLI;
 /// The interval between pushes of closed timestamps is the network delay to the farthest subscriber
 /// divided by this number, but at least `INTERVAL_MIN` and at most `INTERVAL_MAX`.
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_timestamps_run_ahead_by_append_latency_and_push_interval_follows_subscriber_delay() {
+    fn closed_timestamp_push_timing_adapts_to_measured_latencies() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, Some(12 * MILLI));
         assert_eq!(readers.interval(), 3 * MILLI);

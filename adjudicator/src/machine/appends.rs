@@ -66,8 +66,8 @@ impl Adjudicator {
         in_flight.or_else(|| self.batch.first().map(|one| one.tau_commit))
     }
 
-    /// The highest commit timestamp up to `limit` that this shard has assigned to a transaction
-    /// that is not yet known to be durable; zero if there is none.
+    /// Among this shard's commits that are not yet known to be durable, the highest commit
+    /// timestamp that is at most `limit`. Zero if there is none.
     pub(super) fn last_not_durable(&self, limit: Timestamp) -> Timestamp {
         let last = |all: &[PendingCommit]| {
             let below = all.partition_point(|one| one.tau_commit <= limit);

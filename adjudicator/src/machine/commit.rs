@@ -85,8 +85,8 @@ impl Adjudicator {
         Ok(())
     }
 
-    /// Checks a single-shard commit that has passed admission control for conflicts, and then
-    /// commits it, refuses it or makes it wait.
+    /// Checks a single-shard commit for conflicts, and then commits it, refuses it or makes it
+    /// wait. The request has already passed admission control.
     pub(super) fn try_commit(
         &mut self,
         now: ClockReading,
@@ -241,10 +241,10 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let id = query.id;
-        // A recorded refusal of *unavailable*, *too old* or *disk full* proves that the transaction
-        // aborted only if no other leader can commit it, which `has_abort_authority` checks.
-        // Otherwise the refusal may be from an earlier term, and another leader may since have
-        // committed a resent copy of the request.
+        // A recorded refusal (*unavailable*, *too old* or *disk full*) proves an abort only if no
+        // other leader can commit the transaction, which `has_abort_authority` checks. Otherwise
+        // the refusal may be from an earlier term, and another leader may since have committed a
+        // resent copy of the request.
         let has_abort_authority = query.tau_start.is_some_and(|tau| self.has_abort_authority(tau));
         let status = match self.outcomes.get(&id) {
             Some(Record::Committed { tau_commit }) => {

@@ -139,8 +139,8 @@ impl Adjudicator {
         }
     }
 
-    /// Checks a prepare request that has passed admission control for conflicts, and then votes on
-    /// it or makes it wait.
+    /// Checks a prepare request for conflicts, and then votes on it or makes it wait. The request
+    /// has already passed admission control.
     pub(super) fn try_prepare(
         &mut self,
         now: ClockReading,

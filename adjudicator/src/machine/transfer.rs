@@ -115,10 +115,10 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed leader transfer, invalidates the state that this adjudicator has already sent
-    /// to its intended successor, by appending a ceiling at once. A successor discards that state
-    /// if the journal has grown since. Status queries wait until that is ensured, and would
-    /// otherwise have to wait for some other request to cause an append.
+    /// After a failed leader transfer, appends a ceiling at once, to invalidate the state that was
+    /// already sent to the intended successor. A successor discards that state if the journal has
+    /// grown since. Status queries wait until the state is invalid, so without this append they
+    /// would wait for some other request to cause one.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

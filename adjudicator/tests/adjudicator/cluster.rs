@@ -187,7 +187,7 @@ async fn repeated_request_commits_once_with_the_same_outcome() {
 
 /// Checks: L1
 #[tokio::test]
-async fn delivery_acknowledges_a_commit_after_the_commit_wait_without_a_reply() {
+async fn locally_delivered_commit_is_acknowledged_without_the_shards_reply() {
     let fixture = fixture(1);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let mut routed = fixture.cluster.route(fixture.request(&[fixture.key(0, 0)]));
@@ -203,7 +203,7 @@ async fn delivery_acknowledges_a_commit_after_the_commit_wait_without_a_reply() 
 }
 
 #[tokio::test]
-async fn reply_ends_a_commit_whose_delivery_is_missing_or_still_in_its_commit_wait() {
+async fn shard_reply_completes_a_commit_without_waiting_for_its_journal_delivery() {
     let fixture = fixture(1);
     let distant = fixture.clock.now().latest.plus_nanos(3_600_000_000_000);
     for (number, delivered) in [(0, None), (1, Some(distant))] {
@@ -285,8 +285,8 @@ async fn other_shards_close_the_timestamp_of_a_lone_commit_during_its_append() {
     let fixture = fixture(2);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
-    // To close the timestamp, the idle shard 1 must first append a ceiling, which it does only when
-    // asked. So an entry in its journal shows that it was asked.
+    // Shard 1 is idle, so it appends nothing unless it is asked to close a timestamp, for which it
+    // must first append a ceiling. An entry in its journal therefore shows that it was asked.
     let raised = async {
         while fixture.journals[1].entries.lock().is_empty() {
             tokio::task::yield_now().await;
@@ -397,8 +397,8 @@ async fn concurrent_multi_shard_commits_never_overlap_on_a_key() {
 }
 
 /// When the result of a journal append is unknown, the transaction's outcome is looked up in
-/// storage. That happens only once the leader's floor is above the transaction's snapshot, so that
-/// it can no longer commit.
+/// storage. The lookup waits until the leader's floor is above the transaction's snapshot, because
+/// the transaction can then no longer commit.
 ///
 /// Checks: A1
 #[tokio::test]
@@ -559,7 +559,7 @@ impl ClosedTimestampSink for Renewals {
 }
 
 #[tokio::test]
-async fn timestamps_are_closed_in_advance_once_when_the_clock_nears_the_watermark() {
+async fn timestamps_are_closed_in_advance_when_the_clock_nears_the_watermark() {
     let now = Timestamp(1_000_000_000_000);
     let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
     let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);

@@ -115,7 +115,8 @@ fn planned_leader_transfers_preserve_conflict_history_and_transaction_outcomes()
     assert_eq!(leader.commit(write(4, 4, START)), next, "it does not wait for the ceiling");
 }
 
-/// The floor must rise whether the handover leaves out keys or transaction outcomes.
+/// The new leader's floor must rise in both cases: if the handover omits keys, and if it omits
+/// transaction outcomes.
 #[test]
 fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
     let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };

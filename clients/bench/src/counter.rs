@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bench_counter_may_differ_from_acknowledged_commits_only_by_unknown_outcomes() {
+    fn bench_counter_check_allows_for_commits_with_unknown_outcomes() {
         let wrong = |after, committed, unknown| {
             wrong_sum(
                 Counter::Delta,

@@ -40,9 +40,9 @@ impl BorrowedConnections {
             drop(Connection::take(connection));
             return None;
         }
-        // Remove the connection from the list of those that need a rollback only now, after the
-        // rollback. If this future is dropped while it waits, the connection must still be reset
-        // before its next use.
+        // Only after the rollback has finished, remove the connection from the list of connections
+        // that need one. If this future is dropped during the rollback, the connection must still
+        // be reset before its next use.
         self.caches().retain(|cache| !cache.ptr_eq(&own));
         Some(connection)
     }

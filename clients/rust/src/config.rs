@@ -32,9 +32,9 @@ pub struct Config {
     pub discovery: bool,
     /// The number of pooled connections per node. Default: 16.
     pub max_size: usize,
-    /// The time limit that applies separately to waiting for a connection, to retrying a
-    /// transaction, and to finding the outcome of a COMMIT whose reply was lost. It does not limit
-    /// how long a statement runs. Default: 60 s.
+    /// The time limit for each of these waits: getting a connection, retrying a transaction, and
+    /// finding the outcome of a COMMIT whose reply was lost. It does not limit how long a statement
+    /// runs. Default: 60 s.
     pub timeout: Duration,
     /// The pause between two probes of a node. Default: 500 ms.
     pub probe_interval: Duration,

@@ -16,7 +16,8 @@ use crate::config::Config;
 use crate::connector::Address;
 use crate::probe::{Report, Role};
 
-/// Addresses within this much of the shortest round trip count as equally near.
+/// Addresses count as equally near if their round-trip time exceeds the shortest one by no more
+/// than this.
 const LATENCY_WINDOW: Duration = Duration::from_millis(15);
 /// The number of recent round-trip times kept per address. Routing uses their minimum, because load
 /// can only lengthen a round trip.

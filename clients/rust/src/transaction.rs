@@ -32,10 +32,10 @@ const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// The maximum number of `read_only_sql_transaction` (25006) errors before a transaction is no
-/// longer retried. Each retry goes to a node that was writable when probed. So if the error
-/// repeats, the transaction is read-only because of its SQL role's settings or its own statements,
-/// and retrying cannot help.
+/// A transaction is no longer retried after this many `read_only_sql_transaction` (25006) errors.
+/// Each retry goes to a node that was writable when probed. So if the error repeats, the
+/// transaction is read-only because of its SQL role's settings or its own statements, and retrying
+/// cannot help.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -151,8 +151,9 @@ impl Canceller {
     }
 }
 
-/// Opens a session on the first reachable host, starting at index `first` of the list (modulo its
-/// length), which spreads many clients over the servers. `notice` receives the server's notices.
+/// Opens a session on the first reachable host. The search starts at index `first` of the host list
+/// (modulo its length), so that many clients can be spread over the servers. `notice` receives the
+/// server's notices.
 pub async fn open(
     options: &ConnectOptions,
     first: usize,

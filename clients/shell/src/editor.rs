@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn completer_finds_the_text_after_the_cursor_before_the_line_is_repainted() {
+    fn tab_completion_finds_the_text_after_a_cursor_that_has_just_moved() {
         let painted = PaintedLine::default();
         SqlHighlighter { colour: Colour::Off, painted: painted.clone() }.highlight("ab cd", 2);
         assert_eq!([painted.after("ab"), painted.after("a")], [" cd", "b cd"]);

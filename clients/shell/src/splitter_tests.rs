@@ -78,7 +78,7 @@ fn splitter_reports_the_first_line_of_each_statement() {
 }
 
 #[test]
-fn splitter_is_blank_after_a_comment_but_not_an_unfinished_statement() {
+fn statement_splitter_treats_a_lone_comment_as_blank_input() {
     for text in ["select", "select (", "'", "\"", "$$", "/*"] {
         let mut splitter = Splitter::default();
         splitter.push(text);

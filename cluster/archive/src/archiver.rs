@@ -58,8 +58,8 @@ pub struct Archiver {
     stream: Mutex<Option<Shipping>>,
     /// Every commit up to this timestamp is archived.
     checked_until: Mutex<Timestamp>,
-    /// The archive's end timestamp when orphaned files were last deleted. Locked while a
-    /// maintenance job runs.
+    /// The archive's end timestamp at the time of the last deletion of orphaned files. The mutex is
+    /// held while a maintenance job runs.
     swept_at: Mutex<Option<Timestamp>>,
     /// Whether the last maintenance job failed.
     has_failed: AtomicBool,

@@ -63,9 +63,8 @@ impl Base for Image {
     }
 
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
-        // Copy the row, so that its allocation counts against the calling statement's memory limit.
-        // The original was allocated outside that limit, but it is the statement that will free the
-        // returned row.
+        // Copy the row, so that the copy counts against the calling statement's memory limit. The
+        // statement will free the returned row, and the original was allocated outside that limit.
         let row = read(|| self.row(key))?;
         let charged = row.as_deref().map(Bytes::copy_from_slice);
         limits::uncharged(|| drop(row));

@@ -13,11 +13,11 @@ use protocol::Timestamp;
 use crate::layer::{Layer, LayerKind};
 use crate::manifest::Manifest;
 
-/// Old data expires in steps of at least this size, so up to this much more than the retention
-/// period is kept. Expiring continuously would cost a manifest edit every second.
+/// Old data expires in steps of at least this duration, so it may be kept for up to this long
+/// beyond the retention period. Expiring continuously would cost a manifest edit every second.
 const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// The archiver takes a snapshot from the cluster's storage only at a timestamp that is less than
-/// this far behind the archive's end.
+/// When the archiver takes a snapshot from the cluster's storage, the snapshot's timestamp must be
+/// less than this far behind the archive's end.
 const RECENT_NANOS: u64 = 60 * 1_000_000_000;
 const MAX_MERGE_INPUTS: usize = 64;
 
@@ -32,8 +32,8 @@ pub struct Tuning {
     /// How many log layers (files of archived changes) of one compaction level are merged into one
     /// layer of the next level.
     pub fan_in: usize,
-    /// A new snapshot is due when the log layers since the last snapshot are as large as that
-    /// snapshot, and at least this large.
+    /// The minimum size of the log layers (archived changes) since the last snapshot before a new
+    /// snapshot is due. They must also be as large as that snapshot.
     pub min_log_bytes: u64,
 }
 
@@ -112,9 +112,9 @@ pub fn next_merge(
     Some(tier[..tier.len().min(MAX_MERGE_INPUTS)].to_vec())
 }
 
-/// Finds consecutive small layers of changes between the last two snapshots, to be merged. No more
-/// layers will be added in that time range, so these are merged without waiting for the usual
-/// number (`fan_in`) of layers of one level.
+/// Finds consecutive small log layers to merge, in the time range between the last two snapshots.
+/// That range gets no more layers, so the merge does not wait until `fan_in` layers of one level
+/// have accumulated.
 fn leftovers(manifest: &Manifest, tuning: &Tuning) -> Option<Vec<Arc<Layer>>> {
     let mut snapshots = manifest.snapshots().rev();
     let (end, start) = (snapshots.next()?.to, snapshots.next()?.to);

@@ -28,8 +28,8 @@ pub const HEADER: &str = "archive.json";
 /// The object name of a second copy of the archive's header. The copy exists because no other
 /// object of the archive can be decoded without the header.
 pub const HEADER_COPY: &str = "archive-copy.json";
-/// The first version of the archive format. The header is written with it, and so is every stored
-/// frame of data that needs no feature of a later version.
+/// The first version of the archive format. The archive's header uses this version. So does every
+/// stored frame of data, unless the frame needs a feature of a later version.
 pub const FIRST_FORMAT: u8 = 1;
 /// The archive format version that adds each journal's last commit timestamp (its head) to the
 /// stream positions in manifest edits and checkpoints.
@@ -41,8 +41,8 @@ const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 pub struct Key(Prk);
 
 impl Key {
-    /// Derives a key from `secret`; `None` if its length is outside `KEY_BYTES`. Trailing white
-    /// space is ignored, except for as much as is needed to reach the minimum length.
+    /// Derives a key from `secret`. Returns `None` if the secret's length is outside `KEY_BYTES`.
+    /// Trailing white space is trimmed from the secret, but never to below the minimum length.
     pub fn new(secret: &[u8]) -> Option<Key> {
         let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
         let salt = Salt::new(HKDF_SHA256, b"quorate archive");

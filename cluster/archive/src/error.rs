@@ -26,7 +26,7 @@ pub enum Error {
     /// Damage prevents a restore to the time that was asked for.
     #[error("{cause}; {}", describe_nearest(.nearest.as_ref()))]
     Unrestorable { cause: Box<Error>, nearest: Option<WallTime> },
-    /// The objects are intact, but do not give the expected rows.
+    /// The archive's objects are undamaged, but reading them does not produce the expected rows.
     #[error("the archive is inconsistent: {0}")]
     Inconsistent(String),
     /// The archive belongs to another cluster, or only a newer binary can read it.

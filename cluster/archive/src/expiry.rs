@@ -18,12 +18,12 @@ use crate::manifest::Manifest;
 use crate::time::WallTime;
 
 const FOLDER: &str = "clock";
-/// The time that is trusted for expiring old data advances at most this many times as fast as the
-/// monotonic clock. So it still keeps up with the wall clock in a cluster that runs only a quarter
-/// of the time.
+/// The wall-clock time that is used to expire old data may advance faster than the monotonic clock,
+/// but by at most this factor. That is enough to keep up with the wall clock in a cluster that runs
+/// only a quarter of the time.
 const MAX_SPEED: u64 = 4;
-/// The monotonic clock counts as having advanced by at most this much between two readings, because
-/// in a virtual machine it can jump too.
+/// Between two readings of the monotonic clock, at most this much elapsed time is counted, because
+/// in a virtual machine even that clock can jump.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
 /// The step size for backup expiry on an object store that charges for requests. To save requests,
@@ -34,13 +34,13 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Tracks the *confirmed time*: the time of day by which old backup data expires. It follows the
-/// wall clock at a limited speed, so that a clock jump cannot expire data early. Times of day are
-/// in nanoseconds.
+/// Tracks the *confirmed time*: the wall-clock time that is used to decide which backup data has
+/// expired. It follows the wall clock at a limited speed, so that a clock jump cannot expire data
+/// early. Wall-clock times are in nanoseconds.
 #[derive(Default)]
 pub struct ExpiryClock {
-    /// The wall-clock time that is trusted for expiring old data, and the reading of the monotonic
-    /// clock when that time was set.
+    /// The wall-clock time that is trusted for expiring old data. The second element is the reading
+    /// of the monotonic clock at the moment when that time was set.
     confirmed: Option<(u64, Duration)>,
     stored: Option<u64>,
 }
@@ -84,16 +84,17 @@ impl ExpiryClock {
     }
 }
 
-/// The wall-clock time from which `ExpiryClock` starts if the archive has no stored time. The
-/// result is early enough that nothing expires beyond what has already expired.
+/// The wall-clock time at which `ExpiryClock` starts if the archive has no stored time. It is early
+/// enough that no additional data expires.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };
     manifest.wall_time(first).nanos().saturating_add(waited)
 }
 
-/// Lists the objects that store a wall-clock time confirmed for expiring old data, as pairs of name
-/// and time. The time is parsed from the object's name, so damaged contents cannot change it.
+/// Lists the objects that store the confirmed time (the wall-clock time that is used to expire old
+/// data). Returns each object's name and time. The time is parsed from the name, so damaged
+/// contents cannot change it.
 fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
     let parse = |(name, _): (String, u64)| {
         let time = name.split_once('/')?.1.get(..20)?.parse().ok()?;

@@ -32,8 +32,8 @@ use crate::stream::{JournalHeads, JournalReader, StreamPosition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// This node has the same commits that led to the checked stream position. Streaming from that
-    /// position yields exactly the commits that the archive or standby lacks.
+    /// Up to the checked stream position, this node has the same commits as the archive or standby.
+    /// Streaming from that position yields exactly the commits that the archive or standby lacks.
     Continues,
     /// This node's journals have not reached the stream position being checked. Either the node
     /// lags, or its data directory was rolled back and it has committed nothing since.
@@ -42,11 +42,11 @@ pub enum Verdict {
 }
 
 struct JournalScan {
-    /// The timestamp of this journal's last commit among those that a reader at the checked stream
-    /// position has already consumed. A commit counts as consumed if its entry is at or before the
-    /// position's entry, or if its timestamp is at or before the position's watermark.
+    /// The timestamp of the last commit in this journal that the checked stream position covers.
+    /// The position covers every commit up to its journal entry, and also every commit up to its
+    /// watermark.
     head: Timestamp,
-    /// Whether the journal ends before the stream position that was scanned for.
+    /// Whether the journal ends before it reaches the stream position that is being checked.
     is_short: bool,
 }
 
@@ -79,9 +79,9 @@ fn scan_journal(
     Ok(JournalScan { head, is_short: false })
 }
 
-/// Returns `position`, a position in the commit stream, with each journal's head (the timestamp of
-/// its last commit) filled in. The position must have been reached by this node's own commits, not
-/// by a diverged copy's, and local storage must have reached it. Blocks on disk I/O. Fails with
+/// Fills in each journal's head (the timestamp of its last commit) in the stream position
+/// `position`, and returns the result. The position must come from this node's own history, not
+/// from a diverged copy, and local storage must have reached it. Blocks on disk I/O. Fails with
 /// [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn with_heads(
     position: StreamPosition,
@@ -100,11 +100,11 @@ pub fn with_heads(
     Ok(StreamPosition { heads, ..position })
 }
 
-/// Checks whether `position` is on this node's journal history. `applied` is local storage's
-/// watermark, read before the call. If the archive or standby started from a snapshot, it has not
-/// seen the individual commits in that snapshot, and `snapshot` is at or after the snapshot's
-/// timestamp; otherwise it may be zero. Fails with [`Error::Trimmed`] if the journals no longer
-/// reach back to the position.
+/// Checks whether `position` belongs to the history in this node's journals. `applied` is local
+/// storage's watermark, read before the call. An archive or standby that started from a snapshot
+/// has not seen the individual commits in that snapshot. In that case `snapshot` must be at or
+/// after the snapshot's timestamp; otherwise it may be zero. Fails with [`Error::Trimmed`] if the
+/// journals no longer reach back to the position.
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,
@@ -114,8 +114,9 @@ pub fn judge(
     let watermark = position.watermark;
     let last_seen = position.last_commit.map(|(_, tau)| tau);
     let latest_allowed = last_seen.map_or(watermark, |tau| tau.max(snapshot).min(watermark));
-    // A commit that the stream position expects but the journal lacks counts as lost only if it is
-    // at or before `applied`. A later commit may simply not have reached this node yet.
+    // If the stream position expects a commit that the journal lacks, the commit counts as lost
+    // only if its timestamp is at or before `applied`. A later commit may simply not have reached
+    // this node yet.
     let is_lost = |expected: Option<Timestamp>, found: Timestamp| {
         expected.is_some_and(|tau| found < tau && tau <= applied)
     };

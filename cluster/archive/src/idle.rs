@@ -10,9 +10,9 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// For this long after the last commit, the archiver keeps writing manifest edits at the normal
-/// rate, before it slows down for an idle database. Each edit contains a copy of the previous one,
-/// so this ensures that the edit that archived the last commit is stored twice.
+/// After the last commit, the archiver keeps writing manifest edits at the normal rate for this
+/// long. Only then does it slow down for an idle database. Each edit contains a copy of the
+/// previous one, so the extra edits store a second copy of the edit that archived the last commit.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the archive is extended only once per `LONG_INTERVAL`.
@@ -29,7 +29,8 @@ impl Archive {
         // `None` means that the archive is extended at the normal rate although the database is
         // idle. That is necessary if a snapshot is due, because a snapshot can be taken only while
         // the archive's end is recent. It is also necessary before cluster version 3
-        // (`keeps_copies` is false), where nodes would report an old archive end as lag.
+        // (`keeps_copies` is false), because nodes would then report the backup as lagging if the
+        // archive's end were old.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

@@ -153,8 +153,8 @@ impl Manifest {
         self.shape.version >= ClusterVersion::V3
     }
 
-    /// Whether the archive's stream position includes each journal's last commit timestamp (its
-    /// head), which needs cluster version 3.
+    /// Whether the archive stores each journal's last commit timestamp (its head) as part of the
+    /// stream position. Storing the heads needs cluster version 3.
     pub(crate) fn stores_heads(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -178,8 +178,8 @@ impl Manifest {
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
         // Expire nothing if expiry would wrongly abort a running restore. A restore protects its
-        // data with a pin, and the `Expire` edit drops such pins once they are old, measured by
-        // commit timestamps. After a clock jump, a pin can be old by that measure although it is
+        // data with a pin. The `Expire` edit drops such a pin once it is old, and measures its age
+        // by commit timestamps. After a clock jump, a pin can be old by that measure although it is
         // still recent by wall time.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self

@@ -1,4 +1,4 @@
-//! Finds the restorable time that is nearest to one that damage has made unrestorable.
+//! When damage makes the requested time unrestorable, finds the nearest time that can be restored.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,8 @@ use crate::manifest::{Manifest, separate_damage};
 use crate::time::{Target, WallTime};
 use crate::verify::incomplete_layers;
 
-/// The maximum number of bytes downloaded to verify the layers of an alternative restore time
-/// before it is suggested to the user. For layers beyond this budget, only the file sizes are
-/// checked.
+/// Before another restore time is suggested to the user, its layers are downloaded and verified, up
+/// to this many bytes. For the remaining layers, only the file sizes are checked.
 const CHECK_BYTES: u64 = 256 << 20;
 /// One microsecond in nanoseconds, which is the precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;

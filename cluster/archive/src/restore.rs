@@ -22,11 +22,12 @@ use crate::layer::KeyRange;
 use crate::manifest::PinKind;
 use crate::nearest;
 
-/// Rows pass from the thread that merges to the one that writes in batches of this size.
+/// During a restore, one thread merges the archived rows and another writes them. The rows pass
+/// between the two threads in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
-/// A restore that leaves out a table first skips this many of its keys one by one, and only then
-/// seeks past the table. It does not seek at once, because a seek costs a request to the object
+/// When a restore excludes a table, it skips up to this many of the table's keys one by one before
+/// it seeks past the table. It does not seek at once, because a seek costs a request to the object
 /// store for every layer.
 const SEEK_AFTER_KEYS: usize = 10_000;
 /// How many bytes of the source archive are verified when a clone is created. The remaining data is

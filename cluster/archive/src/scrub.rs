@@ -19,17 +19,19 @@ use crate::verify::incomplete_layers;
 /// One round of scrubbing ends after verifying this many layer files or bytes.
 const ROUND_FILES: u64 = 32;
 const ROUND_BYTES: u64 = 4 << 20;
-/// The pause between scrubbing rounds is chosen to keep the load on the store below these rates.
+/// The maximum rates at which scrubbing may load the store. The pause between scrubbing rounds is
+/// chosen to stay below them.
 const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
-/// A store may charge for requests and bytes, so scrubbing slows down over time. After every
-/// `ROUNDS_PER_STEP` rounds the pause grows by its initial length, up to `MAX_PAUSE_FACTOR` times
-/// that length.
+/// A store may charge for requests and bytes, so scrubbing slows down over time. The pause between
+/// rounds grows by its initial length once every `ROUNDS_PER_STEP` rounds. It stops growing at
+/// `MAX_PAUSE_FACTOR` times that length.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a store that charges for requests, the scrubber lists the layer files this often. The pause
-/// between its full verification rounds starts at this value and doubles up to a limit.
+/// On a store that charges for requests, this is the interval at which the scrubber lists the layer
+/// files. It is also the initial pause between full verification rounds; that pause doubles up to a
+/// limit.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);

@@ -40,8 +40,8 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout for reaching a quorum, and for object store requests that an operator's command is
-/// waiting for.
+/// The timeout for reaching a quorum. It also applies to an object store request while an
+/// operator's command waits for that request.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a starting or stopping node waits for the archive to catch up.
 const GRACE: Duration = Duration::from_secs(3);
@@ -51,7 +51,8 @@ pub trait Cluster: Send + Sync {
     /// The nodes that can read all rows, and so may archive. Ascending.
     fn candidates(&self) -> Vec<u32>;
 
-    /// Sends a report to [`BackupService::receive`] of all other nodes. It may be lost.
+    /// Sends a progress report to all other nodes, which handle it in [`BackupService::receive`].
+    /// The report may be lost.
     fn broadcast(&self, report: Bytes);
 
     /// Commits the writes. The future completes when they are visible on this node.
@@ -59,8 +60,8 @@ pub trait Cluster: Send + Sync {
 
     fn shape(&self) -> ClusterShape;
 
-    /// How many bytes of journal entries this node can currently afford to keep untrimmed until
-    /// they are archived.
+    /// The number of bytes of not yet archived journal entries that this node can currently afford
+    /// to keep.
     fn journal_budget_bytes(&self) -> u64;
 }
 

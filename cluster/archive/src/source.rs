@@ -18,8 +18,8 @@ use crate::error::{Error, Result};
 use crate::history::{self, Verdict};
 use crate::stream::{JournalReader, StreamPosition};
 
-/// The tag byte in the keys of the rows that assign ranges of temporary table ids to nodes. These
-/// rows are stored in the system table for sequences.
+/// The tag byte that marks the keys of temporary id range rows. Each such row assigns a range of
+/// temporary table ids to a node. These rows are stored in the system table for sequences.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
 /// The key of a marker row that exists only while a standby is copying the primary's rows. During
@@ -68,9 +68,8 @@ impl Source {
         }
     }
 
-    /// Checks whether `position`, a position in the commit stream, was reached by the same commits
-    /// that this node has, rather than by those of a diverged copy; see [`history::judge`]. Blocks
-    /// on disk I/O.
+    /// Checks whether the commit stream up to `position` holds the same commits as this node, or
+    /// comes from a diverged copy of the cluster; see [`history::judge`]. Blocks on disk I/O.
     pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
         let own = self.position();
         let applied = own.watermark;
@@ -118,9 +117,9 @@ impl Source {
     }
 }
 
-/// Calls `visit` in key order for each row in the cluster's storage that belongs in a backup, as of
-/// `at`. The rows are read in pages, each with a new scan, so that a slow visitor does not keep the
-/// storage engine from deleting old files.
+/// Calls `visit` for each row that belongs in a backup, in key order. The rows come from the
+/// cluster's storage as of `at`. They are read in pages, each with a new scan, so that a slow
+/// visitor does not keep the storage engine from deleting old files.
 pub fn scan(
     rows: &dyn ReadStorage,
     at: Timestamp,

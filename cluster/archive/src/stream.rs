@@ -32,9 +32,9 @@ pub trait JournalReader: Send + Sync {
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>>;
 
-    /// Returns a position that `read` can start from, at or before both `position` and the
-    /// journal's end, with the timestamp of the last commit up to that position. Fails with
-    /// [`Error::Trimmed`] if `position` was trimmed.
+    /// Returns a position from which `read` can start, and the timestamp of the last commit up to
+    /// that position. The returned position is neither after `position` nor after the journal's
+    /// end. Fails with [`Error::Trimmed`] if `position` was trimmed.
     fn trim_point_before(
         &self,
         journal: JournalId,
@@ -83,16 +83,15 @@ pub fn earliest(mut one: Positions, other: Positions) -> Positions {
     one
 }
 
-/// A reader of the commit stream that keeps the journals from being trimmed past what it has read.
+/// A reader of the commit stream. The journals keep the entries that it has not read yet.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
     Backup,
     Standbys,
 }
 
-/// Keeps a node's journals from being trimmed past the entries that the backup or the standbys
-/// (each a `Holder`) have yet to read. Until a holder first calls [`Retention::set`], it is assumed
-/// to need every entry.
+/// Keeps a node's journals from trimming entries that a `Holder` (the backup or the standbys) has
+/// not read yet. Until a holder first calls [`Retention::set`], it is assumed to need every entry.
 pub struct Retention {
     journals: Arc<journal::Node>,
     needed: Mutex<[Option<Positions>; 2]>,

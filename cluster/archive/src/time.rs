@@ -11,9 +11,9 @@ const MAX_NAME_BYTES: usize = 63;
 /// The archive records a change in the offset between commit timestamps and wall time only if the
 /// change is larger than this, or if the offset returns to zero.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// The threshold between a slewed clock and a clock jump. When the offset between commit timestamps
-/// and wall time shrinks gradually, the archive records it in small steps, and each step skips some
-/// wall time. A skip shorter than this counts as such a step, not as a jump.
+/// The threshold that tells a slewed clock from a clock jump. When the offset between commit
+/// timestamps and wall time shrinks gradually, the archive records the change in small steps, and
+/// each step skips some wall time. A skip that is shorter than this threshold counts as slewing.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -95,9 +95,9 @@ impl Target {
 }
 
 /// Parses a time in RFC 3339 format, or a date and a time of day followed by a zone: an offset,
-/// `UTC`, or a name such as `Europe/Berlin`. Returns `None` for ambiguous input: a zone
-/// abbreviation that stands alone and is not a name for UTC (such as `GMT` or `Z`), or a local time
-/// that a daylight saving change skips or repeats.
+/// `UTC`, or a name such as `Europe/Berlin`. Returns `None` for two kinds of ambiguous input. One
+/// is a zone abbreviation without an offset, unless it means UTC, as `GMT` and `Z` do. The other is
+/// a local time that a daylight saving change skips or repeats.
 fn parse_time(text: &str) -> Option<jiff::Timestamp> {
     let is_letter = |one: char| one.is_ascii_alphabetic();
     let is_offset = |zone: &str| zone.starts_with(['+', '-']);

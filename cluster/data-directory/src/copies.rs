@@ -85,9 +85,9 @@ impl Location {
         })
     }
 
-    /// Whether `self` and `last` are the same directory on disk. Either the device number or the
-    /// path may differ, because a reboot can change the first and a rename the second. If both
-    /// differ, the directory may be a mounted disk snapshot.
+    /// Whether `self` and `last` are the same directory on disk. The device number may differ,
+    /// because a reboot can change it, or the path may differ, because of a rename. If both differ,
+    /// the directory may be a mounted disk snapshot.
     fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
@@ -103,8 +103,8 @@ impl Location {
         }
     }
 
-    /// Whether the directory in which the node last ran (`last`) is not this one and still exists
-    /// at its recorded path. If so, this directory is a copy.
+    /// Whether the directory in which the node last ran (`last`) still exists at its recorded path
+    /// and is a different directory from this one. If so, this directory is a copy.
     fn original_still_exists(&self, last: &Location) -> bool {
         !self.is_same_directory(last)
             && Location::of(Path::new(&last.path), "")
@@ -180,9 +180,9 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // The recorded location is used to detect copies of the directory. Record none while `quorate
-    // cluster detach` is unfinished: no other directory has the new cluster id yet, so this one
-    // must not be taken for a copy.
+    // Record no location while `quorate cluster detach` is unfinished. The recorded location serves
+    // to detect copies, and this directory must not be taken for a copy, because no other directory
+    // has its new cluster id yet.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);

@@ -21,7 +21,7 @@ use crate::origin;
 
 const IDENTITY_FILE: &str = "quorate.json";
 const LOCK: &str = "lock";
-/// The temporary file to which `quorate init` writes the identity, before it hard-links the file
+/// The temporary file to which `quorate init` writes the identity. The file is then hard-linked
 /// under its final name.
 const INIT_DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless `--certs-dir` names another.
@@ -156,8 +156,8 @@ impl DirectoryLock {
     ) -> Result<DataDirectory, Exit> {
         let path = &self.path;
         let (identity, is_new) = match self.identity()? {
-            // The first start of a restored cluster decides whether it uses TLS, as for a new
-            // cluster.
+            // For a restored cluster, as for a new one, the options of the first start decide
+            // whether the cluster uses TLS.
             Some(_)
                 if origin::Origin::read(path)?
                     .is_some_and(|origin| origin.first_start.is_some()) =>

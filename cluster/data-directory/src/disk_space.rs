@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// The minimum interval between two measurements of the free disk space with `statvfs`. A large
 /// transaction always causes a new measurement.
 const REFRESH_MS: u64 = 20;
-/// How many bytes of free space are required per byte of a transaction. Each byte is written to the
-/// journal and to the storage engine's log, and again by flushes and compactions.
+/// The bytes of free space that are required for each byte of a transaction. Each byte is written
+/// to the journal and to the storage engine's log, and is written again by flushes and compactions.
 const COPIES: u64 = 4;
 
 pub struct DiskUsage {
@@ -62,7 +62,8 @@ impl SpaceGuard {
         admitted
     }
 
-    /// Whether the free space is less than twice the reserve below which commits are refused.
+    /// Whether the free space is less than twice the reserve. Commits are refused only once it
+    /// falls below the reserve itself.
     pub fn is_low(&self) -> bool {
         self.usage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
     }

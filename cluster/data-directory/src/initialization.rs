@@ -163,8 +163,9 @@ impl Initializer<'_> {
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
                 // Another task has withdrawn this node's announcement that it is about to create
-                // the cluster, so probe the peers again. This can happen with both `--init` and
-                // `quorate init`, because two calls of this function then run concurrently.
+                // the cluster, so probe the peers again. This can happen if `--init` and `quorate
+                // init` are used together, because two calls of this function then run
+                // concurrently.
                 Decision::Create if !self.transport.claim.is(claim) => {}
                 Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);

@@ -43,8 +43,8 @@ const DAMAGED: &str = "damaged";
 /// belong to its old id. Certificates, passwords and access rules stay in place.
 const SET_ASIDE: [&str; 6] =
     ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
-/// How long a node that cannot run on its data keeps asking its peers for permission to rejoin. The
-/// peers may be electing a leader, or starting too.
+/// If a node's data is unusable, the node keeps asking its peers for permission to rejoin for this
+/// long. The peers may be electing a leader, or may be starting too.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of times per hour that a node automatically discards its data and rejoins the
@@ -75,10 +75,10 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 }
 
 impl Rejoin {
-    /// Continues a rejoin (discarding the node's data and joining under a new id) after a restart.
-    /// Returns the unfinished rejoin that is recorded in the directory, if any, and whether the
-    /// directory still has its old node id. In that case, the old files are moved to `damaged/`.
-    /// The caller must hold the directory's lock.
+    /// Continues a rejoin after a restart. In a rejoin, the node discards its data and joins under
+    /// a new id. Returns the unfinished rejoin that the directory records, if any, with a flag that
+    /// says whether the directory still has its old node id. If it does, this function moves the
+    /// old files to `damaged/`. The caller must hold the directory's lock.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
@@ -132,7 +132,7 @@ fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason
     stored.err().unwrap_or_else(|| Exit::new(Code::Restart, message))
 }
 
-/// The start options that decide whether a node can rejoin.
+/// The node's startup options that determine whether it can rejoin the cluster.
 #[derive(Clone, Copy)]
 pub struct RejoinOptions<'a> {
     /// The advertised node address.
@@ -141,9 +141,9 @@ pub struct RejoinOptions<'a> {
     pub has_fixed_certificate: bool,
 }
 
-/// Checks this node's own options and data directory for anything that prevents it from discarding
-/// its data and rejoining its cluster under a new id. Returns the reason, if there is one. `nodes`
-/// are the last known members.
+/// Returns the reason, if any, why this node cannot discard its data and rejoin its cluster under a
+/// new id. Checks only the node's own options and data directory. `nodes` are the last known
+/// members.
 fn obstacle(
     options: RejoinOptions<'_>,
     directory: &DataDirectory,
@@ -170,8 +170,8 @@ fn obstacle(
     }
 }
 
-/// The local node, while it is being decided whether it can discard its data and rejoin under a new
-/// id.
+/// The local node as a candidate for a rejoin, in which it would discard its data and join the
+/// cluster under a new id.
 pub struct Candidate<'a> {
     pub options: RejoinOptions<'a>,
     pub directory: &'a DataDirectory,
@@ -201,9 +201,9 @@ impl Candidate<'_> {
         Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
     }
 
-    /// Handles a node that cannot run on its data, by trying to rejoin the cluster as a new, empty
-    /// node. If a peer agrees that this node may discard its data, returns the `Exit` that restarts
-    /// the process to rejoin. Otherwise returns `exit` unchanged.
+    /// Tries to rejoin the cluster as a new, empty node, because this node's data is unusable. If a
+    /// peer agrees that this node may discard its data, returns the `Exit` that restarts the
+    /// process to rejoin. Otherwise returns `exit` unchanged.
     pub async fn replace(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         if self.peers().next().is_none() {
             return exit;
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejoin_keeps_only_the_latest_damaged_files_and_resumes_moving_them() {
+    fn rejoining_node_keeps_only_its_latest_set_of_damaged_files() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| home.path().join(name);
         for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {

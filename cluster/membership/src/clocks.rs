@@ -71,8 +71,9 @@ fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
 }
 
-/// The offset of the clock `time` from the hardware time counter. If the thread is preempted
-/// between reading the two, the result is too low, so the largest of three measurements is used.
+/// The offset of the clock `time` from the hardware time counter. A measurement is too low if the
+/// thread is preempted between reading the clock and the counter, so the largest of three
+/// measurements is used.
 fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
     let read = || time().0.cast_signed() - counter_nanos();
     read().max(read()).max(read())
@@ -132,7 +133,7 @@ impl ClockSync {
         self.journals.get_or_init(|| journals);
     }
 
-    /// The voters of journal 0, a majority of which must answer clock probes. No transaction can
+    /// The voters of journal 0. A majority of them must answer clock probes. No transaction can
     /// begin without a majority of these voters anyway, so this requirement costs no availability.
     fn voters(&self) -> Vec<u32> {
         let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
@@ -204,10 +205,9 @@ impl ClockSync {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // The heartbeat of an older binary lacks the reading of the peer's hardware time counter.
-        // Derive that reading from the peer's time, by assuming that the peer's wall clock has the
-        // same offset from its counter as this node's. This is exact if both nodes run on the same
-        // machine.
+        // The heartbeat of an older binary does not include the peer's hardware time counter.
+        // Derive the counter from the peer's time. This assumes that the offset between wall clock
+        // and counter is the same on both nodes, which is exact if they run on the same machine.
         let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
         let record = self.membership.get(u32::try_from(route.node).ok()?)?;
         let report = Report {

@@ -55,8 +55,8 @@ pub struct NodeVersion {
     prepared: ClusterVersion,
     active: ClusterVersion,
     is_ready: bool,
-    /// How long all nodes must be ready before the new cluster version is finalized automatically.
-    /// `None` if automatic finalization is turned off on this node.
+    /// How long all nodes must have been ready before the new cluster version is activated
+    /// (finalized) automatically. `None` if automatic finalization is turned off on this node.
     delay: Option<Duration>,
 }
 
@@ -186,8 +186,8 @@ impl Versions {
         join_all(asked).await.into_iter().chain([own]).collect()
     }
 
-    /// Turns off the automatic finalization of a new cluster version until an operator finalizes
-    /// it. The setting survives restarts.
+    /// Stops this node from activating (finalizing) a new cluster version automatically, until an
+    /// operator finalizes it. The setting survives restarts.
     pub fn hold(&self) -> Result<String, ChangeError> {
         self.store(|identity| identity.hold_version = true).map_err(ChangeError::Unavailable)?;
         let (prepared, active) = (self.prepared(), self.context.membership.version().get());

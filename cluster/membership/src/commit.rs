@@ -1,8 +1,9 @@
 //! The node's commit path: admission checks, batching, submission to the adjudicators, and the
 //! resolution of unknown outcomes.
 //!
-//! A commit that another node decides ends with that node's reply or with the delivery of its entry
-//! on this node, whichever completes the commit wait first.
+//! If another node decides a commit, this node can learn of it in two ways: from that node's reply,
+//! or from the delivery of the journal entry on this node. The commit finishes with whichever of
+//! the two completes its commit wait first.
 //!
 //! If an adjudicator fails before it answers, the outcome is recovered from its successor and from
 //! what storage has applied. A client is told "unknown" only when that times out or the node has
@@ -35,11 +36,12 @@ use crate::member::Context;
 /// The time limit for resolving an in-doubt commit.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
-/// The maximum time for which a "too old" refusal is delayed until storage has reached the new
-/// leader's floor, so that the client's retry gets a snapshot that the leader accepts.
+/// After a "too old" refusal, the reply to the client waits until storage has reached the new
+/// leader's floor, so that the client's retry gets a snapshot that the leader accepts. This is the
+/// time limit of that wait.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// A commit is reported as unknown after this long without a quorum. A commit that was never sent
-/// to an adjudicator is refused sooner.
+/// If the node has had no quorum for this long, a pending commit is reported as unknown. A commit
+/// that was never sent to an adjudicator is refused sooner.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
 const ISOLATION_POLL: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +97,8 @@ impl CommitService {
         outcome
     }
 
-    /// Lets the delivery of the commit's entry on this node acknowledge it.
+    /// Lets the commit be acknowledged when its journal entry is delivered on this node, without
+    /// waiting for the leader's reply.
     fn watch_deliveries(&self, routed: &mut RoutedCommit, commit: InDoubtCommit) {
         let watch = self.awaited.watch(commit.id, commit.tau_start);
         let hooks = self.context.hooks.clone();

@@ -69,9 +69,9 @@ pub struct Change {
 }
 
 impl State {
-    /// Discards the last recorded state of the journals if a quorum recovery has replaced them.
-    /// `term` is the current Raft term of journal 0. Only such a recovery can make it lower than
-    /// the term that was recorded.
+    /// Discards the recorded state of the journals if a quorum recovery has replaced the journals.
+    /// `term` is the current Raft term of journal 0. It is lower than the recorded term only after
+    /// such a recovery.
     pub fn adopt_new_journals(&mut self, term: u64) {
         if self.observed.0 > term {
             self.observed = (0, 0);
@@ -109,10 +109,9 @@ impl State {
         let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
-        // Detect a new node by its id being at least `next_node`. That does not work for an id that
-        // a rejoined node derives from its old one (a successor id), because such ids are not
-        // assigned in ascending order. They must not advance `next_node`, and are tracked only in
-        // `nodes`.
+        // A node is new if its id is at least `next_node`. Successor ids, which a rejoined node
+        // derives from its old id, are an exception, because they are not assigned in ascending
+        // order. They must not advance `next_node`, and are tracked only in `nodes`.
         let is_new = id >= self.next_node && !protocol::node_id::is_successor(id);
         if is_new {
             self.next_node = id.saturating_add(1);
@@ -286,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn single_node_records_role_change_but_not_restart() {
+    fn single_node_records_an_event_for_a_role_change_but_not_for_a_restart() {
         let (mut state, mut seen) = (State::default(), cluster(1));
         assert_eq!(kinds(&mut state, &seen), ["join"]);
         seen.term = 2;

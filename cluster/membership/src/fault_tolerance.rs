@@ -13,7 +13,7 @@ pub struct FaultTolerance {
     pub max_node_failures_without_losing_data: usize,
 }
 
-/// The smallest number of nodes that store any one part of the rows.
+/// The number of replicas of the least replicated part of the rows.
 pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
     let copies = |start| {
         nodes
@@ -26,9 +26,9 @@ pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
 
 impl FaultTolerance {
     /// Computes how many of the `running` nodes may fail. Availability needs a majority of each
-    /// journal's voters. Durability needs half of the voters, since any half includes one with
-    /// every committed entry. Journals are trimmed, so availability and durability also each need a
-    /// replica of every row.
+    /// journal's voters. Durability needs half of the voters, because any half includes a voter
+    /// that has every committed entry. Both also need a surviving replica of every row, because the
+    /// journals are trimmed.
     pub fn of(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> FaultTolerance {
         let spare_copies = minimum_replicas(running).saturating_sub(1);
         let spare = |needed: fn(usize) -> usize| {

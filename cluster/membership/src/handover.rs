@@ -18,9 +18,9 @@ use crate::{Membership, wire};
 
 /// How long a shard's commits in flight may take to finish before a planned leader transfer.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(750);
-/// A shortened limit on how long a shard may take to finish its commits before a leader transfer.
-/// It applies if such a wait has already timed out within the last `SHORT_DRAIN_PERIOD`, so that a
-/// stalled disk does not cause the full wait for each of the node's shards in turn.
+/// A shorter time limit for a shard to finish its commits before a leader transfer. It applies if
+/// such a wait has already timed out within the last `SHORT_DRAIN_PERIOD`. Without it, a stalled
+/// disk would cause the full wait for each of the node's shards in turn.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 const SHORT_DRAIN_PERIOD: Duration = Duration::from_secs(3);
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -39,8 +39,8 @@ use crate::{Membership, NodeRecord, NodeState, wire};
 
 /// The interval between heartbeat rounds, and the timeout of a heartbeat request.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long, in milliseconds, the oldest snapshot of a node that has stopped answering heartbeats
-/// is still protected from garbage collection.
+/// When a node stops answering heartbeats, its oldest snapshot stays protected from garbage
+/// collection for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
 
 /// A node's response to a heartbeat request.
@@ -72,8 +72,8 @@ fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
-    /// Whether the responding node's disk is stalled, or that node still lacks a commit that this
-    /// node had applied one heartbeat round earlier.
+    /// Whether the responding node lags. It does if its disk is stalled, or if it still lacks a
+    /// commit that this node had applied one heartbeat round earlier.
     pub is_lagging: bool,
     /// The responding node's disk health, its watermark, and its view of this node's membership
     /// state. `None` if it runs an older release, which does not send them.
@@ -126,8 +126,8 @@ impl Heartbeats {
         })
     }
 
-    /// Counts a commit to tables that are not assigned to a home region. Heartbeats report the
-    /// count, so that leaders can move to the region with the most commits.
+    /// Counts one commit whose deciding shard has no home region. Heartbeats report the count, so
+    /// that leaders can move to the region with the most commits.
     pub fn count_commit(&self) {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }

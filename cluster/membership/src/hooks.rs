@@ -1,4 +1,4 @@
-//! Points at which a test observes a node, shrinks its limits or injects a bug.
+//! Hooks through which a test can observe a node, lower its limits or inject a bug.
 
 use std::sync::Arc;
 

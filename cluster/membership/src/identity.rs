@@ -14,7 +14,7 @@ use crate::Role;
 /// The data directory's format number at cluster version 1. From cluster version 2 on, the format
 /// number is this constant plus the version.
 pub const FORMAT: u32 = 3;
-/// The data directory's format number at cluster version 1, if the cluster has home regions
+/// The data directory's format number for a cluster at cluster version 1 that has home regions
 /// (regions with a shard of their own). Binaries that do not support home regions refuse this
 /// number. They would otherwise look for rows in the wrong journals.
 pub const FORMAT_WITH_HOMES: u32 = 4;
@@ -53,8 +53,8 @@ pub struct Identity {
     /// Whether an operator has turned off the automatic finalization of a new cluster version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hold_version: bool,
-    /// The id of the global database (a primary and its standbys) that this cluster was created to
-    /// join as a standby. Set only on the cluster's first node.
+    /// If this cluster was created as a standby, the id of the global database (a primary and its
+    /// standbys) that it was meant to join. Set only on the cluster's first node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_of: Option<Uuid>,
     /// The nodes that a quorum recovery has declared lost. They count as decommissioned even before

@@ -170,8 +170,8 @@ fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec
     sources.into_iter().map(|one| u64::from(one.node)).collect()
 }
 
-/// Completes only if one of this member's `--join` addresses belongs to a different cluster, which
-/// means that directories or addresses were mixed up.
+/// Watches for a `--join` address that belongs to a different cluster than this member, which means
+/// that directories or addresses were mixed up. The future completes only if it finds one.
 pub async fn detect_foreign_cluster(
     config: &TransportConfig,
     addresses: &[String],

@@ -81,8 +81,8 @@ pub struct MemberConfig {
     /// The address at which peers reach this node.
     pub node_addr: String,
     pub clock: ClockSource,
-    /// The options for storage. The option that says which part of the rows this node stores is
-    /// ignored, and taken from `identity` instead.
+    /// The options for storage. Their `share` field (the part of the rows that this node stores) is
+    /// ignored; that value comes from `identity` instead.
     pub storage: StorageOptions,
     /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
@@ -99,8 +99,8 @@ pub struct MemberConfig {
 /// The result of opening a data directory.
 pub enum Opened {
     Running(Arc<Member>),
-    /// Storage needs journal entries that have been trimmed, so it must first be copied from
-    /// another node.
+    /// This node's storage needs journal entries that have been trimmed. The node must first
+    /// replace its storage with a copy from another node.
     Behind(Box<Resync>),
 }
 
@@ -121,7 +121,7 @@ impl Context {
         (0..self.shards.shard_count()).map(JournalId)
     }
 
-    /// Whether every journal has a committed configuration in which the node does not vote, as far
+    /// Whether `node` is a non-voter in the committed Raft configuration of every journal, as far
     /// as this node knows.
     pub fn is_non_voter(&self, node: u32) -> bool {
         let votes = |member: &journal::Member| member.node == u64::from(node) && member.is_voter;
@@ -249,7 +249,7 @@ impl Member {
             }
             reached.map_err(|error| error.to_string())
         };
-        // A cluster node waits for a quorum indefinitely.
+        // In a multi-node cluster, the node waits for a quorum indefinitely.
         let timeout = if self.membership().is_multi_node() { Duration::MAX } else { READY_TIMEOUT };
         let caught_up = tokio::time::timeout(timeout, catch_up).await;
         caught_up.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|reason| {

@@ -73,7 +73,8 @@ fn voter_count(eligible: usize, replicas: usize) -> usize {
     }
 }
 
-/// The target voter count once all remaining nodes have caught up.
+/// The number of voters that a journal should have once all nodes that stay in the cluster have
+/// caught up.
 pub fn wanted_voters(nodes: &[NodeRecord], replicas: usize) -> usize {
     let staying = nodes.iter().filter(|record| record.may_vote()).count();
     voter_count(staying, replicas)
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_are_promoted_once_three_have_caught_up() {
+    fn learners_become_voters_only_when_three_nodes_are_caught_up() {
         let three = zones(&["a", "b", "c"]);
         let plain = ClusterSettings::default();
         assert_eq!(step(&status(&[(1, true, None)]), &three[..2], &plain), Step::AddLearner(2));

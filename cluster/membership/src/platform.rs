@@ -56,7 +56,7 @@ pub trait Platform: Send + Sync {
     /// Whether the data directory's disk has enough free space. Called several times a second.
     fn free_space(&self) -> FreeSpace;
 
-    /// Runs `work` where it may block.
+    /// Runs `work` in the background, so that it may block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
     /// Starts running the crossbar's `driver` until it is stopped. If the driver fails, its error
@@ -74,8 +74,8 @@ pub trait Platform: Send + Sync {
         events: StorageEvents,
     ) -> Result<(), NodeError>;
 
-    /// Waits up to `timeout` for the stopped crossbar, then ends maintenance. Later calls do
-    /// nothing.
+    /// Waits up to `timeout` for the crossbar to finish after it was told to stop, then stops
+    /// storage maintenance. Later calls do nothing.
     fn stop_workers(&self, timeout: Duration);
 }
 

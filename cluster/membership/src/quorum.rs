@@ -1,8 +1,9 @@
-//! Whether this node reaches a quorum, for `/readyz` and the status document.
+//! Checks whether this node reaches a quorum, for `/readyz` and the status document.
 //!
-//! A snapshot needs every journal, so each must have a leader and a majority of voters that answer
-//! this node's heartbeats. Raft's own view is not enough: a leader that has lost its followers
-//! still names itself. Nothing is written or sent.
+//! A snapshot needs every journal. So each journal must have a leader, and a majority of its voters
+//! must answer this node's heartbeats. Raft's own view is not enough, because a leader that has
+//! lost its followers still reports itself as the leader. The check writes nothing and sends
+//! nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,8 +15,8 @@ use protocol::JournalId;
 use crate::member::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The quorum counts as lost after this many failed checks in a row. That takes longer than an
-/// election or one missed heartbeat.
+/// The quorum counts as lost after this many failed checks in a row. So many checks take longer
+/// than an election or one missed heartbeat.
 const FAILED_CHECKS_MAX: u32 = 10;
 
 pub struct QuorumMonitor {

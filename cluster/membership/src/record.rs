@@ -94,8 +94,8 @@ impl Role {
         matches!(self, Role::Full | Role::Storage | Role::Reader)
     }
 
-    /// The part of the rows that a node with this role stores, if it was started with `--share` set
-    /// to `share`.
+    /// The part of the rows that a node with this role stores. `share` is the value of the node's
+    /// `--share` option.
     pub fn rows(self, share: StorageShard) -> StorageShard {
         if self.keeps_rows() { share } else { StorageShard::NONE }
     }
@@ -192,9 +192,9 @@ impl NodeRecord {
         }
     }
 
-    /// Whether this node stores everything that another node needs to initialize its storage by
-    /// copying. `role` is the other node's role, and `share` the part of the rows that it is
-    /// configured to store.
+    /// Whether another node can initialize its storage by copying from this node, which must then
+    /// store everything that the other node needs. `role` is the other node's role, and `share` is
+    /// the part of the rows that the other node is configured to store.
     pub fn can_seed(&self, role: Role, share: StorageShard) -> bool {
         let has_storage = !matches!(self.state, NodeState::Joining | NodeState::Gone);
         let has_catalog = self.role != Role::Witness;
@@ -209,8 +209,8 @@ impl NodeRecord {
         }
         let fields = (self, more, &self.tags, self.share);
         let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
-        // Append the `is_ephemeral` byte only if it is true, so that the rows of all other nodes
-        // keep the encoding of cluster version 2.
+        // Append the `is_ephemeral` byte only for an ephemeral node, so that the rows of all other
+        // nodes keep the encoding of cluster version 2.
         bytes.extend(self.is_ephemeral.then_some(1_u8));
         bytes
     }

@@ -37,8 +37,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// For this long after a read from a replica has failed, that replica is tried only after all
 /// others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// For this long after a replica has answered too slowly, it is tried only after all others. If it
-/// is still lagging after that, its heartbeats show it.
+/// A replica that has answered too slowly becomes the last choice for reads for this long. If it
+/// still lags after that, its heartbeats reveal the lag.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
 /// How long the cached preference order of the replicas is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);

@@ -31,8 +31,9 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Finds the earlier nodes that `new` replaces, because they had its address. `new` has been
-/// receiving the journals at that address, so those nodes cannot still be running there.
+/// Finds the earlier nodes that had the address of the node `new`, and that `new` therefore
+/// replaces. They cannot still be running at that address, because `new` has been receiving the
+/// journals there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
@@ -53,9 +54,9 @@ pub(crate) fn predecessors(
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
-/// Decides whether `node` may discard its copy of the journals and rows, which it may if the other
-/// nodes can do without that copy. If so, returns the writes to the membership table that drain the
-/// node. `voters` holds each journal's set of voters.
+/// Decides whether `node` may discard its copy of the journals and rows. It may if the other nodes
+/// can do without that copy. In that case, returns the membership table writes that drain the node.
+/// `voters` holds each journal's set of voters.
 fn release(
     snapshot: &MembershipSnapshot,
     node: u32,
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn new_node_replaces_the_old_one_at_its_address_only_if_unresponsive_and_redundant() {
+    fn new_node_replaces_an_unresponsive_node_at_the_same_address_when_safe() {
         let replaced = |snapshot: &MembershipSnapshot, new: NodeRecord, answers: bool| {
             let found = predecessors(snapshot, &new, |_| answers);
             found.iter().map(|one| one.node).collect::<Vec<_>>()

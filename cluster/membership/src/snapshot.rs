@@ -27,8 +27,8 @@ use crate::platform::{Folder, blocking};
 use crate::{Identity, Platform, Role, wire};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an interrupted transfer is retried from the same source without progress, before
-/// another source may be tried.
+/// An interrupted transfer is retried from the same source until it has made no progress for this
+/// long. After that, another source may be tried.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 const RESUME_INTERVAL: Duration = Duration::from_millis(300);
 const MEMBERSHIP_ONLY: &[u8] = &[1];

@@ -34,8 +34,8 @@ pub struct Acknowledged {
     pub in_storage: Position,
 }
 
-/// The RPC service that tells a starting peer how much of each journal that peer had earlier
-/// reported as durable. The peer uses the answer to detect that its own data was rolled back.
+/// The RPC service with which a starting node checks that its data was not rolled back. The service
+/// tells that node how much of each journal the node had earlier reported as durable.
 pub struct StaleDataService {
     pub shards: ShardMap,
     pub journals: Arc<Journals>,
@@ -54,8 +54,8 @@ impl Service for StaleDataService {
     }
 }
 
-/// Asks the reachable peers how much of each journal this node has reported to them as durable
-/// before it restarted.
+/// Asks the reachable peers how much of each journal this node had reported as durable before its
+/// restart.
 pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     let asked = membership.peers().into_iter().map(|node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };

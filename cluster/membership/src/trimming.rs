@@ -144,7 +144,7 @@ impl MaintenanceEvents for StorageEvents {
 }
 
 /// The RPC service through which peers report the journal positions that are durable in their
-/// storage, which determine how far this node may trim its journals.
+/// storage. Those positions determine how far this node may trim its journals.
 pub(crate) struct TrimService(pub Arc<Trimmer>);
 
 impl Service for TrimService {
@@ -161,8 +161,8 @@ impl Service for TrimService {
 }
 
 /// A sink between the journals and the crossbar that detects missing entries. If a journal skips
-/// entries, it stops all delivery, because storage must never apply anything after a gap, and
-/// starts a resync, which copies the rows from another node.
+/// entries, the sink stops all delivery, because storage must never apply anything after a gap. It
+/// also starts a resync, which copies the rows from another node.
 pub(crate) struct GapGuard {
     sink: Arc<dyn JournalSink>,
     failure: FailureSignal,

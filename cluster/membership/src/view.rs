@@ -123,8 +123,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Creates this node's view of the membership from the table in storage (`known`), plus the
-    /// nodes in the on-disk address cache that storage does not have yet.
+    /// Creates this node's view of the membership. It combines the table in storage (`known`) with
+    /// the nodes that so far appear only in the on-disk address cache.
     pub(crate) fn open(
         node_id: u32,
         network: Network,
@@ -190,7 +190,7 @@ impl Membership {
         self.changed.send_modify(|version| *version += 1);
     }
 
-    /// Whether there is, or ever was, another node than this one.
+    /// Whether the cluster has, or has ever had, a node other than this one.
     pub fn is_multi_node(&self) -> bool {
         self.is_multi_node.load(Ordering::SeqCst)
     }
@@ -238,9 +238,9 @@ impl Membership {
         self.reported_state.read().is_some()
     }
 
-    /// Records this node's membership state as its peers report it. This covers a `quorate node
-    /// drain` or `undrain` of this node that has committed, but that this node has not been able to
-    /// apply yet.
+    /// Records this node's membership state as its peers report it. That is needed when a `quorate
+    /// node drain` or `undrain` of this node has committed, but this node has not been able to
+    /// apply the change yet.
     pub(crate) fn set_reported_state(&self, state: Option<NodeState>) {
         let stored = self.get(self.node_id).map(|record| record.state);
         let state = state.filter(|state| {

@@ -108,9 +108,9 @@ impl Batcher {
         &self.end
     }
 
-    /// Whether the stream to the standby has ended, because a switchover or failover has begun a
-    /// new timeline, or the timestamp `until` is reached. Later commits in the journals must not be
-    /// sent.
+    /// Whether the stream to the standby has ended. It ends when a switchover or failover begins a
+    /// new timeline, or when it reaches the timestamp `until`. Later commits in the journals must
+    /// not be sent.
     pub fn is_over(&self) -> bool {
         self.is_over
     }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_batches_end_between_timestamps_and_skip_local_and_repeated_commits() {
+    fn replication_batch_keeps_commits_with_equal_timestamps_together() {
         let at = |tau, position| StreamPosition {
             watermark: Timestamp(tau),
             positions: [(JournalId(0), protocol::journal::Position(position))].into(),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_stream_ends_before_all_commits_at_the_timestamp_of_a_primary_change() {
+    fn replication_stream_stops_just_before_the_timestamp_of_a_primary_change() {
         let start = StreamPosition { watermark: Timestamp(10), ..StreamPosition::default() };
         let state = State::first_primary(uuid::Uuid::from_u128(1), start.clone());
         let key = [&key(REPLICATION_TABLE)[..], b"state"].concat().into();

@@ -72,8 +72,8 @@ pub enum Outcome {
     TimedOut,
 }
 
-/// The commits lost in a failover: those of the old primary after the time `after` are missing on
-/// the new primary.
+/// The commits that a failover lost. The old primary's commits that are later than `after` are
+/// missing on the new primary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LossWindow {
     pub after: WallTime,

@@ -22,9 +22,9 @@ pub type Revision = (TimelineId, u64);
 pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
-    /// Whether the cluster has streamed commits from the primary since the last failover. Only such
-    /// standbys count for the limit on replication lag (the RPO limit): the primary pauses commits
-    /// when all of them lag by more than that limit.
+    /// Whether the cluster has streamed commits from the primary since the last failover. The limit
+    /// on replication lag (the RPO limit) considers only such standbys. The primary pauses commits
+    /// when all of them exceed that limit.
     pub has_streamed: bool,
 }
 
@@ -101,9 +101,9 @@ impl Directory {
     }
 
     /// Returns the member list and settings (the `Directory`) for a cluster that has just become
-    /// the primary and begins `timeline`. After a failover, all members are marked as not having
-    /// streamed yet (`has_streamed`). They may be lost, and their lag must not cause commits to be
-    /// paused by the limit on replication lag (the RPO limit).
+    /// the primary and begins `timeline`. After a failover, `has_streamed` is cleared for all
+    /// members. A member may no longer exist, and its lag must not make the primary pause commits
+    /// under the limit on replication lag (the RPO limit).
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

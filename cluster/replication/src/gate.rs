@@ -22,8 +22,8 @@ use crate::batch::is_replicated;
 use crate::error::Result;
 use crate::{outcomes, store};
 
-/// The maximum by which the creation time in a transaction's id may be later than its commit
-/// timestamp, because of clock error.
+/// A transaction's id contains its creation time. Because of clock error, that time may be later
+/// than the commit timestamp, but by no more than this margin.
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
@@ -43,8 +43,8 @@ impl Gate {
         Gate { commits, storage, attempt_ids, read_only_key: store::read_only_key() }
     }
 
-    /// Finds the status of a transaction, among this cluster's own outcomes and the commits that it
-    /// applied as a standby.
+    /// Finds the status of a transaction. Searches this cluster's own outcomes, and the commits
+    /// that this cluster applied while it was a standby.
     async fn resolve(&self, id: TransactionId) -> Result<TransactionStatus> {
         // Read the cluster's replication role before the transaction's status. If this standby is
         // promoted in between, a status from before the promotion is not final.

@@ -155,7 +155,7 @@ fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[
 }
 
 #[test]
-fn standby_missing_a_rolled_back_write_does_not_skip_it_when_following_a_new_primary() {
+fn standby_does_not_skip_a_write_that_only_the_new_primary_has() {
     use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -178,7 +178,7 @@ fn primary_rolled_back_during_switchover_detects_that_the_new_primary_has_diverg
 }
 
 #[test]
-fn standby_distinguishes_two_failovers_of_one_cluster_before_and_after_its_rollback() {
+fn standby_is_not_misled_by_a_cluster_that_repeats_a_failover_after_a_rollback() {
     use Action::{Commit, Copy, FailOver, Fetch, Receive, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
     let first_start = [(1, Copy), (1, FailOver), (2, Receive(1, 1))];
@@ -194,7 +194,7 @@ fn standby_distinguishes_two_failovers_of_one_cluster_before_and_after_its_rollb
 }
 
 #[test]
-fn old_primary_removed_during_switchover_becomes_independent_on_failover() {
+fn failover_makes_a_removed_former_primary_an_independent_cluster() {
     use Action::{Commit, FailOver, Fetch, Receive, Remove, Request, TakeOver};
     let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
     let switchover = [(1, Request), (0, Receive(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];

@@ -54,8 +54,8 @@ impl Members {
         }
     }
 
-    /// Forgets the epoch of `cluster`, which has reported that it belongs to another global
-    /// database, `global_id`.
+    /// Forgets the epoch of `cluster`, because that cluster has reported that it now belongs to
+    /// `global_id`, a different global database (a primary with its standbys).
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
         // A node that has not yet learned the id of its global database (the primary and its
         // standbys) reports its own cluster's id in its place. Ignore such a report: it does not

@@ -81,7 +81,7 @@ fn pool_reads_from_a_nearby_primary_rather_than_a_distant_standby() {
 }
 
 #[test]
-fn pool_excludes_a_standby_by_region_and_by_lag_limit() {
+fn pool_skips_a_standby_outside_the_preferred_region_or_over_the_lag_limit() {
     let routing = primary_and_standby(|config| config.region = Some("a".to_owned()));
     assert_eq!(chosen(&routing, Access::Read), "a1 a2");
     let routing = primary_and_standby(|config| config.max_lag = Some(Duration::from_secs(1)));

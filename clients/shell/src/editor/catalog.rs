@@ -18,8 +18,8 @@ use crate::splitter::leading_words;
 /// The time limit for one catalog query of Tab completion. The editor is blocked while the query
 /// runs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long cached catalog names are used. This bounds how long completion misses the DDL of other
-/// sessions.
+/// How long cached catalog names stay valid. Completion may miss the DDL of other sessions for up
+/// to this long.
 const MAXIMUM_AGE: Duration = Duration::from_secs(60);
 /// After a catalog lookup for completion has failed, no further lookups are made for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);

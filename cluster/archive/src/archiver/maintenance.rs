@@ -48,8 +48,8 @@ impl Archiver {
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
         // After a failure, clear `swept_at`, so that the next call first deletes orphaned files
-        // with `sweep`. `sweep` commits a manifest edit, and after that edit it is certain whether
-        // the failed job's own edit took effect.
+        // with `sweep`. `sweep` commits a manifest edit, which settles whether the failed job's own
+        // edit took effect.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 

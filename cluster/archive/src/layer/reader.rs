@@ -47,8 +47,8 @@ struct Slot {
     change: Range<usize>,
 }
 
-/// A decoded block of a layer file. It lists only the records that its reader may return, which for
-/// a reader with an `as_of` timestamp is one version per key.
+/// A decoded block of a layer file. It lists only the records that its reader may return. If the
+/// reader has an `as_of` timestamp, that is one version per key.
 #[derive(Default)]
 pub(super) struct Block {
     bytes: Vec<u8>,

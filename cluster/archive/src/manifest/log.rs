@@ -51,8 +51,8 @@ pub struct ManifestLog {
     manifest: Arc<Manifest>,
     end: LogEnd,
     /// The last manifest edit. It is kept because each edit stores a redundant copy of the edit
-    /// before it. `None` if the manifest was loaded from a checkpoint that already includes this
-    /// edit.
+    /// before it. `None` if the manifest was loaded from a checkpoint that already includes the
+    /// last edit.
     last_edit: Option<Edit>,
 }
 
@@ -176,8 +176,8 @@ impl ManifestLog {
                     }
                     if let Some(cause) = loss {
                         tracing::error!(%cause, "the backup continues without a part of its manifest");
-                        // Write a checkpoint at once after accepting the loss of an earlier edit,
-                        // because readers cannot replay the edits past the lost one.
+                        // This edit accepts the loss of an earlier edit. Write a checkpoint at
+                        // once, because readers cannot replay the edits that follow the lost one.
                         self.checkpoint().inspect_err(|_| drop(self.reload()))?;
                     } else if let Err(error) = self.checkpoint_if_due() {
                         tracing::warn!(%error, "could not checkpoint the archive's manifest");

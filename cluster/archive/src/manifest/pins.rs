@@ -72,9 +72,10 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// Detects lost manifest edits through the separately stored pin objects. Reads the objects of pins
-/// that `manifest` does not list, and returns the highest edit number recorded in them, or 0. An
-/// edit with that number must once have existed.
+/// Helps to detect lost manifest edits. Each pin (a timestamp that is kept restorable) is also
+/// stored as a separate object, with an edit number. Reads the objects of the pins that `manifest`
+/// does not list, and returns their highest edit number, or 0. An edit with that number must once
+/// have existed.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();
@@ -99,8 +100,9 @@ pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, 
     Ok(found)
 }
 
-/// Deletes and writes pin objects until they match the pins in `manifest`. `manifest` must have
-/// been read after the listing `listed` was made. Returns the first damage that was repaired.
+/// Deletes and writes the separately stored copies of the pins until they match the pins in
+/// `manifest`. `listed` names the existing copies, and must have been listed before `manifest` was
+/// read. Returns the first damage that was repaired.
 pub fn reconcile(
     objects: &Objects,
     manifest: &Manifest,

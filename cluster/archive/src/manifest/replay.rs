@@ -145,14 +145,14 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
         }
         next += 1;
     }
-    // Detect whether the manifest's last edits were deleted. Either of two signs shows this. First,
-    // the edit that has the same number as the newest checkpoint is missing, although it is always
-    // kept. Second, data files exist although there is no edit at all.
+    // Detect whether the manifest's last edits were deleted. There are two signs. One is a missing
+    // edit with the number of the newest checkpoint, because that edit is always kept. The other is
+    // that data files exist although there is no edit at all.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // Each stored pin object records the number of the manifest edit that was the last when the
-    // object was written. If that number is above the last edit listed, then either the edit was
-    // lost or it was created after the listing. List the edits again to tell which.
+    // Each separately stored pin records the number of the last manifest edit at the time that the
+    // pin was stored. If that number is above the last listed edit, either the edit was lost or it
+    // was created after the listing. List the edits again to tell which.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

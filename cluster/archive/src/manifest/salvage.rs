@@ -28,8 +28,8 @@ pub(super) struct Damage {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
-    /// The archive's end timestamp as of the last manifest edit before the lost one. The manifest
-    /// is complete up to this timestamp.
+    /// The manifest is complete up to this timestamp. It is where the archive ended just before the
+    /// lost manifest edit.
     pub complete_until: Timestamp,
     /// The number of manifest edits that follow the lost edit and are still readable.
     pub later_edits: usize,
@@ -68,9 +68,9 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // `update` would ignore this edit as a duplicate if the archive's recorded end (`tip`)
-            // were already the position at which the edit ends. So set the recorded watermark back
-            // to the edit's start, `from`.
+            // Set the watermark of the archive's recorded end (`tip`) back to `from`, the start of
+            // this edit. If `tip` were already at the end of the edit, `update` would ignore the
+            // edit as a duplicate.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }

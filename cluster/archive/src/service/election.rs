@@ -11,9 +11,9 @@ use crate::archiver::OnGap;
 
 const SILENCE: Duration = Duration::from_secs(2);
 const STAGGER: Duration = Duration::from_secs(1);
-/// A node's rank is the number of candidates with a lower id, not counting the previous archiver. A
-/// node with a higher rank waits longer before it tries to become the archiver. Ranks are capped at
-/// this value.
+/// The upper limit on a node's rank in the election of the archiver. The rank is the number of
+/// candidates with a lower id, not counting the previous archiver. A node with a higher rank waits
+/// longer before it tries to become the archiver.
 const MAX_RANK: usize = 4;
 /// If this node's journals no longer have the entries that the archive needs next, the node waits
 /// this long for another node to become the archiver. Then it continues the archive itself, leaving
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archiver_election_staggers_candidates_and_delays_one_with_trimmed_journals() {
+    fn candidates_take_over_from_a_silent_archiver_after_staggered_delays() {
         let mut election = Election::new(Duration::ZERO);
         let claims = |election: &Election, now| {
             [2, 3, 4].map(|node| election.should_claim(now, node, &[1, 2, 3], Some(1)))

@@ -64,7 +64,7 @@ impl SettingsChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// Identifies this setting of the backup destination. A new id is generated each time the
+    /// Identifies one configuration of the backup destination. A new id is generated each time the
     /// destination is set.
     id: Uuid,
     set_by: u32,
@@ -76,7 +76,7 @@ pub struct Destination {
 pub struct Settings {
     pub destination: Option<Destination>,
     retention: Option<Duration>,
-    /// The id of the latest backup `Destination` at which an archive is known to have been created.
+    /// The id of the latest backup `Destination` whose archive is known to have been created.
     created: Option<Uuid>,
 }
 

@@ -52,7 +52,8 @@ pub struct Status {
     pub retention_seconds: u64,
     /// The node that is the archiver, or was the last one.
     pub archiver: Option<u32>,
-    /// The seconds since the latest time up to which every commit is archived.
+    /// The backup's lag in seconds: the age of the latest time up to which every commit is
+    /// archived.
     pub lag_seconds: Option<f64>,
     /// If set, nothing was committed between the latest restorable time and this time.
     pub unchanged_until: Option<WallTime>,

@@ -13,8 +13,8 @@ use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// While nothing is committed, the archiver checks this often whether it must extend the archive's
-/// restorable time range.
+/// While nothing is committed, the archiver checks at this interval whether it must extend the
+/// archive's restorable time range.
 const IDLE_NANOS: u64 = 2_500_000_000;
 /// In an idle cluster the archiver makes a heartbeat commit this often. That lets the journals be
 /// trimmed, and keeps the last archived commit recent.

@@ -1,4 +1,4 @@
-//! Reads keys and the region from a profile of the AWS command line's files.
+//! Reads the access keys and the region from a profile in the configuration files of the AWS CLI.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -9,8 +9,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use crate::error::{Error, Result};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// The AWS profile settings that Quorate does not support. A profile that has one of them stands
-/// for a different AWS identity than its access keys do.
+/// The AWS profile settings that Quorate does not support. Each of them makes the profile use a
+/// different AWS identity from the one that its access keys belong to.
 const UNSUPPORTED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "credential_process"];
 
 fn read(file: Option<String>) -> Result<String> {
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aws_profile_supplies_its_own_keys_or_is_rejected() {
+    fn aws_profile_is_loaded_unless_it_is_missing_or_assumes_a_role() {
         let home = tempfile::TempDir::new().expect("a directory");
         std::fs::create_dir(home.path().join(".aws")).expect("created");
         let keys = "[default]\naws_access_key_id=a\naws_secret_access_key=b\n\

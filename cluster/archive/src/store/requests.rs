@@ -132,8 +132,8 @@ impl Requests {
                 let done = self.limit(bytes, request).await.and_then(|done| done);
                 let millis = runtime::clock::counter_nanos().abs_diff(begun) / 1_000_000;
                 let rate = match &done {
-                    // After a successful upload, expect half of the measured rate for the next one,
-                    // which leaves room for a concurrent upload.
+                    // After a successful upload, assume that the next one runs at half of the
+                    // measured rate. That leaves bandwidth for a concurrent upload.
                     Ok(_) => Some(bytes * 1_000 / millis.max(1) / 2),
                     Err(Failure::Timeout(_)) => Some(self.rate.load(Ordering::Relaxed) / 4),
                     Err(Failure::Conflict | Failure::Store(_)) => None,

@@ -31,7 +31,7 @@ struct Server {
     bucket: Bucket,
     /// The replies to requests other than HEAD, in order. Later requests succeed.
     script: Vec<Reply>,
-    /// What the client's `activity()` reported during each request other than HEAD.
+    /// The results of the client's `activity()`, sampled during each request except HEAD requests.
     seen: Mutex<Vec<Activity>>,
 }
 

@@ -8,7 +8,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Positions;
 
-/// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero.
+/// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero
+/// if it has no such commit.
 ///
 /// Heads detect a data directory that was rolled back to an older copy. A rollback only removes the
 /// end of a journal, and a later commit gets another timestamp, so equal heads mean equal sets of
@@ -58,7 +59,7 @@ pub struct StreamPosition {
     pub positions: Positions,
     /// The last commit that the stream's reader (the archive or a standby) has received.
     pub last_commit: Option<(TransactionId, Timestamp)>,
-    /// The timestamp of each journal's last commit as of `watermark`. They are used to detect a
+    /// The timestamp of each journal's last commit as of `watermark`. These timestamps reveal a
     /// position that comes from a diverged copy of the cluster; see [`crate::history`].
     pub heads: JournalHeads,
 }

@@ -130,9 +130,9 @@ impl Sample {
             let is_nearer = |(other, other_at): &(Target, Timestamp)| {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
-            // The nearest restorable time that the error offers cannot be checked for a named
-            // snapshot if a manifest edit is lost, because the snapshot's own time may have been
-            // lost with that edit.
+            // If a manifest edit is lost and the target is a named snapshot, do not check the
+            // nearest restorable time that the error suggests. The snapshot's own time may have
+            // been lost with that edit.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -264,9 +264,9 @@ fn new_archiver_continues_after_a_lost_manifest_edit_and_keeps_restorable_times(
             for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
                 assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
             }
-            // After the new archiver has taken over, some times after the lost manifest edit may be
-            // restorable again. A restore may be refused, but if it succeeds it must give the right
-            // rows, which `restore` asserts.
+            // A time that is later than the lost manifest edit may be restorable again once the new
+            // archiver has taken over. A restore may be refused, but if it succeeds it must give
+            // the right rows, which `restore` asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
                 assert!(matches!(

@@ -161,8 +161,8 @@ impl Database {
         database
     }
 
-    /// Copies from `original` the commits of one journal that are not yet appended and applied, and
-    /// sets the clock to that of `original`.
+    /// Copies the pending commits of one journal from `original`, and sets the clock to that of
+    /// `original`. Pending commits are those that have not been appended and applied yet.
     pub fn copy_pending(&mut self, original: &Database, journal: usize) {
         self.pending[journal].clone_from(&original.pending[journal]);
         self.now = original.now;
@@ -311,8 +311,9 @@ impl Database {
         );
     }
 
-    /// Asserts that every database state in the restorable windows restores correctly, at both its
-    /// first and its last timestamp. Returns the number of states checked.
+    /// Asserts that every state of the database within the restorable time ranges restores
+    /// correctly. Each state is restored at both its first and its last timestamp. Returns the
+    /// number of states checked.
     pub fn assert_windows_restore(&self, archive: &Archive) -> usize {
         let mut instants = Vec::new();
         for (first, last) in archive.manifest().windows() {

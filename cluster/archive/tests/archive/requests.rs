@@ -1,4 +1,5 @@
-//! The number and timing of the archiver's requests, and its reports of failed jobs.
+//! Tests how many object store requests the archiver makes and when, and how it reports failed
+//! jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +83,7 @@ fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once()
 }
 
 #[test]
-fn idle_archiver_detects_a_missing_file_and_its_own_replacement() {
+fn idle_archiver_detects_missing_files_and_a_takeover_by_another_archiver() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let mut scrubber = Scrubber::default();
     assert_eq!(scrubber.run(archiver.archive()), Ok(Duration::from_secs(60)));
@@ -99,7 +100,7 @@ fn idle_archiver_detects_a_missing_file_and_its_own_replacement() {
 }
 
 #[test]
-fn archiver_records_idle_time_before_a_clock_change_and_without_delay_at_cluster_version_2() {
+fn archiver_records_pending_idle_time_when_the_clock_offset_changes() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

@@ -82,7 +82,7 @@ fn simulate(seed: u64) -> usize {
 }
 
 #[test]
-fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
+fn cluster_rolled_back_to_an_old_copy_cannot_corrupt_its_archive() {
     match std::env::var("SEED") {
         Ok(seed) => _ = simulate(seed.parse().expect("a number")),
         Err(_) => {
@@ -92,10 +92,10 @@ fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
 }
 
 /// The archive in this test starts at cluster version 2, which does not record each journal's last
-/// commit timestamp. The test upgrades it to version 3, which does, and the rollback is detected
-/// from those timestamps.
+/// commit timestamp. The test upgrades the archive to version 3, which records them. The rollback
+/// is then detected from those timestamps.
 #[test]
-fn rollback_that_keeps_the_last_commit_but_loses_an_earlier_one_is_refused() {
+fn archiver_detects_a_data_directory_rollback_even_if_the_last_commit_survived() {
     let random = &mut StdRng::seed_from_u64(1);
     let mut original = Database::empty();
     let store = new_archive(&mut original, ClusterVersion::V2, random);

@@ -93,8 +93,8 @@ fn backup_excludes_the_state_of_nodes_and_sessions() {
         [(1, 1, 0), (2, 1, 0), (3, 2, 1), (4, 1, 0), (4, 1, 1), (4, 2, 2), (5, 1, 0), (8, 1, 0)]
             .map(row)
             .to_vec();
-    // Two more kinds of rows must be archived: one whose key is so long that the disk engine stores
-    // it separately, and one of a table whose catalog descriptor is not committed yet.
+    // Two more rows must be archived. The first has a key so long that the disk engine stores it
+    // separately. The second belongs to a table whose catalog descriptor is not committed yet.
     kept.extend([[&key(1)[..], &[1; 70_000]].concat().into(), row((3_000, 1, 0))]);
     let dropped = [
         (4, 1, 2),

@@ -20,8 +20,8 @@ use crate::store::{Fault, TestStore};
 const DAYS: u64 = 40;
 const HOUR_SECONDS: u64 = 3_600;
 const MAX_CLONES: usize = 3;
-/// The archive sizes that the test allows: for one day of changes and snapshots, and for the data
-/// that one named snapshot or clone keeps from expiring.
+/// The archive size that the test allows for each day of changes and snapshots. `BYTES_PER_PIN` is
+/// the size allowed for each named snapshot or clone, which keeps its data from expiring.
 const BYTES_PER_DAY: u64 = 6_000;
 const BYTES_PER_PIN: u64 = 14_000;
 
@@ -31,7 +31,7 @@ struct Cluster {
     /// All archivers so far, oldest first. The older ones may not know yet that they were replaced.
     archivers: Vec<Arc<Archiver>>,
     retention: Duration,
-    /// How many times the journals were trimmed of entries that had not been archived yet.
+    /// How many times journal trimming removed entries that had not been archived yet.
     overflows: usize,
     snapshots: Vec<(String, Timestamp)>,
     /// For a clone: the archive that it was cloned from, and the name of its pin there.

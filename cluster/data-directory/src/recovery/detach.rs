@@ -18,9 +18,9 @@ pub struct DetachRecovery {
     record: Record,
     /// The copied data directory contains every commit up to this timestamp.
     pub complete_until: Timestamp,
-    /// The number of commits in the copied journals that are later than `complete_until`, the time
-    /// up to which all of them are complete. These commits may depend on others that the copy
-    /// lacks.
+    /// The number of commits in the copied journals that are later than `complete_until`. The
+    /// journals are complete only up to that time, so these commits may depend on others that the
+    /// copy lacks.
     pub later_commits: u64,
 }
 

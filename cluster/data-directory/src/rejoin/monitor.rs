@@ -16,10 +16,10 @@ use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node that learns that it created a new cluster by mistake, instead of rejoining its old one,
-/// abandons the new cluster only within this time of its start. The members of the old cluster
-/// notice the mistake much sooner, so a cluster that has run for longer was probably created on
-/// purpose.
+/// A node may create a new cluster by mistake, when it should have rejoined its old one. If it
+/// learns of the mistake within this time of its start, it abandons the new cluster. The members of
+/// the old cluster notice such a mistake much sooner, so a cluster that has run for longer was
+/// probably created on purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The parts of a running node that are needed to detect that it must rejoin.
@@ -57,9 +57,9 @@ impl Monitor<'_> {
         {
             return exit;
         }
-        // Stop answering the RPCs by which other nodes check that this node's journals are running,
-        // or ask to discard their data. Otherwise another corrupt node could discard its data on
-        // the assumption that this node's log is intact.
+        // Stop serving two RPCs: the one with which other nodes check that this node's journals are
+        // running, and the one with which they ask to discard their own data. Otherwise another
+        // corrupt node could discard its data on the assumption that this node's log is intact.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
         // Stop the journals first. The other nodes must elect new leaders before they can answer
@@ -151,8 +151,8 @@ impl Monitor<'_> {
         std::future::pending().await
     }
 
-    /// Looks for a member's address at which a node of another cluster answers instead of the
-    /// member. Sends that node a [`Claim`], which tells it that its address belongs to this
+    /// Checks whether a node of another cluster answers at the address of one of this cluster's
+    /// members. If so, sends that node a [`Claim`], which says that the address belongs to this
     /// cluster.
     async fn claim_addresses(&self) -> std::convert::Infallible {
         let membership = self.member.membership();
@@ -160,9 +160,10 @@ impl Monitor<'_> {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
-            // A node that runs on a copied data directory must not tell other nodes that their
-            // addresses belong to its cluster. It runs under another cluster id, so it would
-            // mistake the original cluster's nodes for foreign nodes at its members' addresses.
+            // If this node runs on a copied data directory, do not tell other nodes that their
+            // addresses belong to this cluster. A copy has a different cluster id, so the nodes of
+            // the original cluster would look like foreign nodes that occupy its members'
+            // addresses.
             let is_original = self.directory.provenance == Provenance::Original;
             for absent in
                 nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))

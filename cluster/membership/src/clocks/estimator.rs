@@ -32,13 +32,14 @@ use super::peer::{
     Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLEW_PPM, Source, drift,
 };
 
-/// For how long after a successful clock probe a node may rely on its clock bounds to serve
+/// After a successful clock probe, a node may rely on its clock bounds for this long to serve
 /// up-to-date reads.
 const LEASE: i64 = 5 * SECOND;
-/// For how long after its last answered probe a peer's clock still counts in the estimate of
-/// cluster time.
+/// A peer's clock counts in the estimate of cluster time for this long after the peer last answered
+/// a probe.
 const PEER_EXPIRY: i64 = 7 * SECOND;
-/// Wall clocks that differ by more than this, beyond their error bounds, contradict each other.
+/// Two wall clocks contradict each other if their difference exceeds their error bounds by more
+/// than this.
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
 /// slewing.
@@ -50,8 +51,8 @@ const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
 const DEAD_BAND: i64 = MILLISECOND / 20;
-/// The kernel's clock error bound is used only if probing the peers gives an uncertainty above
-/// this, as it does between regions.
+/// The kernel's clock error bound is used only if the uncertainty from probing the peers exceeds
+/// this value. That happens between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
 /// The time of day that SQL shows is cluster time minus the offset by which cluster time is ahead
 /// of the wall clocks. That offset is updated only when it has changed by more than this.
@@ -186,9 +187,9 @@ impl Estimator {
         peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
         let mut bounds = own;
-        // Compare this node's bounds on cluster time with each peer's. Skip a peer if both it and
-        // this node take their time from a trusted wall clock, because two such nodes need not
-        // allow for each other's clocks.
+        // Compare this node's bounds on cluster time with each peer's. Skip a peer if this node and
+        // the peer each take their time from a trusted wall clock. Neither then has to widen its
+        // bounds for the other's clock.
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
@@ -321,9 +322,9 @@ impl Estimator {
         let middle = median.middle();
         let pull = middle.clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND) - middle;
         self.clock += (middle + pull.clamp(-limit, limit) - self.clock).clamp(-limit, limit);
-        // If this node's clock is outside the bounds on the voters' median clock by at most
-        // `PEER_STEP`, jump towards those bounds instead of slewing. That is safe, because moving
-        // towards the median without crossing it changes no other node's bounds on cluster time.
+        // If this node's clock lies just outside the bounds on the voters' median clock (by at most
+        // `PEER_STEP`), jump towards those bounds instead of slewing. That is safe: a move towards
+        // the median that does not cross it changes no other node's bounds on cluster time.
         let nearest = self.clock.clamp(median.low - limit, median.high + limit);
         if (nearest - self.clock).abs() <= PEER_STEP {
             self.clock = nearest;
@@ -342,9 +343,9 @@ impl Estimator {
             .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
     }
 
-    /// Derives this node's bounds on cluster time from the peers that have a trusted wall clock, so
-    /// that the bounds agree with all of those peers. Also returns the time at which this node last
-    /// sent a probe to one of them.
+    /// Derives this node's bounds on cluster time from the peers that have a trusted wall clock.
+    /// The result agrees with the bounds of all those peers. Also returns the time at which this
+    /// node last sent a probe to one of them.
     fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
         let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;

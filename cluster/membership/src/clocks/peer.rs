@@ -73,8 +73,8 @@ pub enum Source {
     /// or the kernel.
     Wall,
     /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
-    /// Unlike with `Wall`, it reports the raw wall clock, even after a clock jump that its
-    /// timestamps have not followed.
+    /// Unlike a `Wall` node, it reports the raw wall clock, even if that clock has jumped and the
+    /// node's timestamps have not.
     LegacyWall,
 }
 
@@ -86,8 +86,8 @@ pub struct Report {
     /// Whether the node advertises a loopback address.
     pub is_loopback: bool,
     pub wall: i64,
-    /// The error bound of the node's wall clock (`wall`) that the operator declared with
-    /// `--max-clock-offset`, or zero if there is none.
+    /// The error bound of the node's wall clock (`wall`), as declared with `--max-clock-offset`.
+    /// Zero if none was declared.
     pub wall_error: i64,
     pub source: Source,
     /// The reading of the reporting node's own clock. Cluster time is the median of the voters'

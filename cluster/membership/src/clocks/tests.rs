@@ -146,8 +146,9 @@ impl World {
         }
     }
 
-    /// Asserts that every connected node can serve fresh reads with an uncertainty of at most
-    /// `bound`, and that its time of day is within a second of `wall_error`.
+    /// Asserts two things for every connected node: it can serve fresh reads with a clock
+    /// uncertainty of at most `bound`, and the error of its time of day is within a second of
+    /// `wall_error`.
     fn assert_healthy(&self, bound: i64, wall_error: i64) {
         for machine in self.machines.iter().filter(|machine| !machine.is_cut_off) {
             let (local, calibration) = (machine.local(self.now), machine.calibration);
@@ -209,7 +210,7 @@ fn clock_uncertainty_stays_within_network_delay_without_ntp() {
 }
 
 #[test]
-fn cluster_time_follows_a_wall_clock_jump_only_on_a_majority() {
+fn cluster_time_jumps_only_if_a_majority_of_wall_clocks_jump() {
     let declared = Some(5 * MILLISECOND);
     for declared in [[None; 4], [declared; 4], [None, declared, None, None]] {
         for mut world in worlds(Daemon::Unsynchronized, LAN, declared) {

@@ -34,8 +34,8 @@ struct State {
     waiting: Vec<oneshot::Sender<()>>,
     /// The number of commits that are waiting for their batch or have been submitted.
     committing: usize,
-    /// The number of commits at which a batch is full. It is the highest number of concurrent
-    /// commits (`committing`) since a batch was last released by its timeout.
+    /// The number of commits that makes a batch full. It is the peak number of concurrent commits
+    /// (`committing`) since the last time that a batch timed out.
     batch_size: usize,
     last_latency: Duration,
     /// Whether a commit has arrived or finished since the waiting batch last polled this state.
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn full_commit_batch_is_released_together_and_a_lone_commit_is_delayed_only_once() {
+    async fn commit_batcher_releases_a_full_batch_and_stops_delaying_when_load_drops() {
         let batcher = Arc::new(CommitBatcher(Mutex::new(State {
             batch_size: 2 * MIN_CONCURRENCY,
             ..State::default()

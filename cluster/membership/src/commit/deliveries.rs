@@ -32,7 +32,8 @@ pub(crate) struct AwaitedCommits {
 }
 
 impl AwaitedCommits {
-    /// Starts to look for a request in the deliveries. The caller must not have sent it yet.
+    /// Starts watching the journal deliveries for a commit request. Call this before the request is
+    /// sent.
     pub fn watch(self: &Arc<Self>, id: TransactionId, tau_start: Timestamp) -> DeliveryWatch {
         let (sender, receiver) = oneshot::channel();
         let key = (id, tau_start);
@@ -84,7 +85,8 @@ impl Drop for DeliveryWatch {
     }
 }
 
-/// Shows each delivery to the awaited commits, and passes it on to `sink`.
+/// A journal sink that first checks each delivery for commits that this node is waiting for, and
+/// then passes the delivery on to `sink`.
 pub(crate) struct NotifyingSink {
     pub awaited: Arc<AwaitedCommits>,
     pub sink: Arc<dyn JournalSink>,
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn displaced_delivery_watch_reports_no_commit() {
+    fn duplicate_commit_requests_notify_only_the_latest_waiter_on_delivery() {
         let awaited = Arc::new(AwaitedCommits::default());
         let [first, second] = [1, 1].map(|number| awaited.watch(id(number), SNAPSHOT));
         assert_eq!(first.delivered().now_or_never(), Some(None));

@@ -5,11 +5,11 @@ use protocol::key::MAXIMUM_ENCODED_KEY_BYTES;
 use protocol::transaction::{CommitRequest, Refusal};
 use storage::engine::long_keys::needs_overflow;
 
-/// Refuses a commit request that contains a key that is too long for some node's storage.
+/// Refuses a commit request if one of its keys is too long for some node's storage.
 ///
 /// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// returns whether a key exists. Deleting an existing oversized key is always allowed: any node
-/// that cannot store such a key has already stopped, when the key was written.
+/// returns whether a key exists. Deleting an existing oversized key is always allowed, because any
+/// node that cannot store the key already stopped when the key was written.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,

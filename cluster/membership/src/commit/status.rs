@@ -27,14 +27,14 @@ use super::{AttemptIds, poll_outcome};
 /// The creation time in a transaction id comes from the system clock, which may differ from commit
 /// timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
-/// In a restored cluster, storage can tell whether a transaction committed only if its id was
-/// created at least this long after the restore point. The margin is small, so that the restored
-/// cluster can soon look up its own commits.
+/// In a restored cluster, storage knows the outcome of a transaction only if the transaction's id
+/// was created at least this long after the restore point. The margin is small, so that the
+/// restored cluster can soon look up its own commits.
 const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
 /// Whether storage would still have an outcome record for transaction `id` at `now`, if the
-/// transaction had committed. `loaded_at` is the timestamp to which the cluster was restored, if it
-/// was; it has no outcome records up to that time.
+/// transaction had committed. In a restored cluster, `loaded_at` is the restore point, and storage
+/// has no outcome records up to that time.
 fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool {
     let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
     let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };

@@ -21,10 +21,11 @@ use storage::StorageProgress;
 
 use super::{DiskHealth, FreeSpace};
 
-/// The lower bound on how long an I/O operation must take before the disk counts as stalled.
+/// The minimum stall limit. An I/O operation must take at least this long before the disk counts as
+/// stalled.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
-/// An operation that takes this many times the stall limit counts as a stall, whatever the peers'
-/// disks report.
+/// A disk operation counts as stalled once its duration reaches the stall limit multiplied by this
+/// number. The peers' disks are then not consulted.
 const LIMITS_WITHOUT_COMPARISON: u32 = 5;
 /// A WAL write counts as slow if it takes at least the disk stall limit divided by this number.
 const SLOW_DIVISOR: u32 = 5;
@@ -77,8 +78,8 @@ pub struct Detector {
     limit: Duration,
     now: Duration,
     pending: [Pending; DIVISORS.len()],
-    /// The recently finished disk operations, with their durations. Only operations that were seen
-    /// pending in at least two samples are kept, which bounds their number within `WINDOW`.
+    /// The recently finished disk operations, with their durations. An operation is kept only if it
+    /// was pending in at least two samples, so only a bounded number of them fit within `WINDOW`.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,
@@ -164,8 +165,8 @@ impl Detector {
         }
     }
 
-    /// Whether this disk is unhealthy (full, stalled or slow), while the peer's disk is not and has
-    /// much shorter I/O waits.
+    /// Whether this disk is worse than the peer's. For that, this disk must be full, stalled or
+    /// slow. The peer's disk must be none of these, and must have much shorter I/O waits.
     pub fn is_worse_than(&self, peer: &DiskReport) -> bool {
         let own_wait = match self.health() {
             DiskHealth::Healthy | DiskHealth::LowSpace => return false,

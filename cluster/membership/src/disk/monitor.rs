@@ -26,13 +26,13 @@ use crate::member::Context;
 use crate::placement::MAX_LAG_TO_LEAD;
 
 const TICK: Duration = Duration::from_millis(100);
-/// The maximum time that one sample of the disk adds to a pending operation's duration, so that a
-/// pause of the whole process is not attributed to the disk.
+/// Each sample of the disk adds at most this much to the measured duration of a pending operation.
+/// A pause of the whole process is therefore not blamed on the disk.
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
-/// A node with a full, stalled or slow disk stays out of a journal's elections, but stands again if
-/// no live peer has been the leader for this long.
+/// A node with a full, stalled or slow disk stays out of a journal's elections. It becomes a
+/// candidate again if the journal has gone this long without a live peer as its leader.
 const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
 const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
 
@@ -44,11 +44,11 @@ pub(crate) struct DiskMonitor {
 
 /// The state kept for a journal that this node avoids leading because its disk is unhealthy.
 struct Abstention {
-    /// When this node began to avoid leading the journal, or when it last saw a responsive peer as
-    /// the journal's leader.
+    /// The later of two times: when this node began to avoid leading the journal, and when it last
+    /// saw a responsive peer leading the journal.
     led_at: Instant,
-    /// When this node last asked to give up the journal's leadership, and the task that runs the
-    /// initial leader transfer.
+    /// The time at which this node last asked to step down as the journal's leader. The second
+    /// element is the task that runs the first transfer attempt.
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
@@ -151,9 +151,9 @@ impl DiskMonitor {
         heartbeats.set_disk(detector.report());
     }
 
-    /// Ranks `node` as the target of a leader transfer away from this node's unhealthy disk. `None`
-    /// unless it is a responsive peer with a better disk. Peers on an older release report no disk
-    /// state and count as healthy.
+    /// Ranks `node` as the next leader, for when this node must step down because its disk is
+    /// unhealthy. Returns `None` unless `node` is a responsive peer with a better disk. Peers on an
+    /// older release report no disk state and count as healthy.
     fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;

@@ -1,4 +1,5 @@
-//! Refuses a joining node that this member cannot reach, before anything about it is committed.
+//! Refuses a joining node if this member cannot reach it. The check runs before anything about the
+//! new node is committed.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use transport::network::CallBackError;
 
 use crate::ChangeError;
 
-/// How long a refused connection is retried. A port forward may open a moment after the node behind
-/// it.
+/// For how long a refused connection to the joining node is retried. If that node is behind a port
+/// forward, the forwarded port may open a moment after the node starts.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 

@@ -126,11 +126,11 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
 
 /// Chooses the node id for a joining node whose certificate contains the node id `certified`.
 ///
-/// `address` is where the joining node has just been reached. If an existing member has the same
-/// certificate and that address, the joining node is that member after losing its data, and gets a
-/// new id that is derived from the old one (a [successor id](node_id)). Otherwise the result is the
-/// latest id used with the certificate. [`assign_id`] accepts that id only if its node has never
-/// been a voter.
+/// `address` is the address at which the joining node has just been reached. If an existing member
+/// has the same certificate and the same address, the joining node is that member, and has lost its
+/// data. It then gets a new id that is derived from the old one (a [successor id](node_id)).
+/// Otherwise the result is the latest id used with the certificate. [`assign_id`] accepts that id
+/// only if its node has never been a voter.
 fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
     let original = node_id::original(certified);
     let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);

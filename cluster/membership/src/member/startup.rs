@@ -366,7 +366,8 @@ fn journal_config(
         .with_min_election_timeout(min_election_timeout);
     // Give a witness a longer election timeout than other nodes, because if it won an election it
     // would have to transfer the leadership at once. The timeout is only 1.5 times as long, because
-    // it also sets the leader lease, during which the witness refuses to vote for other candidates.
+    // it also sets the length of the leader lease. During that lease the witness refuses to vote
+    // for other candidates.
     let (election_ms, candidacy) = match identity.role {
         Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
         _ => (timing.election_ms, Candidacy::InTurn),

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// response. The duration is longer than a heartbeat round, so that a node does not become late
 /// just because it has newly joined or has missed a single round.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
-/// The most time that counts towards a peer's failure between two observations of the heartbeats. A
-/// longer gap means that this process itself was not running.
+/// The failure detector counts at most this much of a peer's silence between two checks of the
+/// heartbeats. If the checks are further apart, this process itself was not running.
 const MAX_STEP: Duration = Duration::from_secs(1);
 const RECOVERY_RATE: u32 = 3;
 
@@ -51,7 +51,7 @@ impl Liveness {
         matches!(self, Liveness::Live | Liveness::Recovering)
     }
 
-    /// Ranks a node with this liveness as a voter. Lower is better.
+    /// Ranks how suitable a node with this liveness is as a voter. Lower is better.
     pub fn rank(self) -> u8 {
         match self {
             Liveness::Live | Liveness::Late => 0,
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn node_counts_as_failed_after_the_repair_delay_and_recovers_in_a_third_of_it() {
+    fn silent_node_fails_after_the_repair_delay_and_recovers_three_times_as_fast() {
         let mut detector = detector();
         assert_eq!(detector.liveness(2), Live, "without history");
         assert_eq!(after(&mut detector, 2, Missing), Live);

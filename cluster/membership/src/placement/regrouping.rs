@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::Placement;
 
-/// A journal's leadership moves to the leader of another journal only after both journals have kept
-/// their leaders for this long.
+/// To group the leaders on one node, a journal's leadership is moved to the node that leads another
+/// journal. The move happens only after both journals have kept their leaders for this long.
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
@@ -36,14 +36,14 @@ impl Placement<'_> {
     }
 }
 
-/// For each journal: the current Raft term, the node that its leadership should move to, and the
-/// time since which neither has changed.
+/// For each journal: the current Raft term, the node that the leadership should move to, and the
+/// time at which either of the two last changed.
 #[derive(Default)]
 pub struct Regrouping(BTreeMap<JournalId, ((u64, u64), Instant)>);
 
 impl Regrouping {
-    /// Returns `target`, the node to which this journal's leadership should move, once both
-    /// `target` and the Raft term have been unchanged for `DELAY`.
+    /// Returns `target` once both `target` and the Raft term have been unchanged for `DELAY`.
+    /// `target` is the node to which this journal's leadership should move.
     pub fn settled(
         &mut self,
         journal: JournalId,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_moves_to_the_lowest_numbered_journals_leader_of_equal_rank() {
+    fn journal_leadership_moves_to_the_node_that_leads_a_lower_numbered_journal() {
         assert_eq!(target(&[], None, 0), None);
         assert_eq!(target(&[Some(4), Some(2)], None, 0), Some(4));
         assert_eq!(target(&[Some(1), Some(2)], None, 0), None, "it is there already");

@@ -114,7 +114,7 @@ fn six_voters_are_kept_through_a_zone_outage() {
 }
 
 #[test]
-fn regions_outrank_zones_and_home_region_regains_its_voter() {
+fn voter_replacement_considers_regions_before_zones() {
     let mut journal = Journal::new("aaabab", 3, &[1, 2, 3]);
     for (record, region) in journal.nodes.iter_mut().zip(["e", "w", "n", "e", "s", "w"]) {
         record.locality.region = region.to_owned();

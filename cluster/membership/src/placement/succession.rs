@@ -11,13 +11,14 @@ use tokio::time::Instant;
 use super::MAX_LAG_TO_LEAD;
 use crate::record::{NodeRecord, NodeState};
 
-/// A new leader does not transfer its leadership for at least this long, unless it is not allowed
-/// to lead at all. The previous leader may have stepped down because it is stopping, and this
-/// leaves time for a heartbeat round to show that, so that the leadership is not handed back.
+/// A new leader keeps its leadership for at least this long, unless it is not allowed to lead at
+/// all. The previous leader may have stepped down because it is stopping. The delay lets a
+/// heartbeat round reveal this, so that the leadership is not handed back to a stopping node.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
 /// Chooses the node to which a stopping node transfers its leadership: the best caught-up voter
-/// among `nodes`. Any transfer is better than an election by timeout, which loses the row locks.
+/// among `nodes`. Any transfer is better than waiting for the election timeout, because the row
+/// locks are then lost.
 pub fn successor_at_stop(
     own: u64,
     status: &GroupStatus,
@@ -42,8 +43,8 @@ pub fn successor_at_stop(
 pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
 
 impl Tenures {
-    /// Whether this leader's term began so recently that the heartbeats may not yet show that the
-    /// previous leader is shutting down.
+    /// Whether this leader's term has only just begun. If so, the heartbeats may not yet show that
+    /// the previous leader is shutting down.
     pub fn is_new(&mut self, journal: JournalId, term: u64, now: Instant) -> bool {
         let known = self.0.get(&journal).filter(|(known, _)| *known == term);
         let since = known.map_or(now, |(_, since)| *since);
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_leader_prefers_a_live_successor_that_can_stay() {
+    fn leader_that_shuts_down_prefers_a_successor_that_may_remain_leader() {
         assert_eq!(successor(|_| {}, &[]), Some(2));
         assert_eq!(successor(|_| {}, &[2]), Some(3));
         assert_eq!(successor(|_| {}, &[2, 3]), Some(2));

@@ -41,8 +41,8 @@ impl WriteLocality {
         self.winners.truncate(ROUNDS);
     }
 
-    /// The region that the journals should be led from, if most commits came from one region in at
-    /// least `ROUNDS_WON` of the recent rounds.
+    /// The region in which the journals' leaders should be: the one that made most of the commits
+    /// in at least `ROUNDS_WON` of the recent rounds, if there is such a region.
     pub fn region(&self) -> Option<&String> {
         let winners = || self.winners.iter().flatten();
         winners().find(|region| winners().filter(|other| other == region).count() >= ROUNDS_WON)

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_gives_survivors_distinct_raft_terms_and_the_voter_the_highest() {
+    fn quorum_recovery_gives_each_survivor_a_different_raft_term() {
         let surveys = [(1, 3), (2, 9), (5, 4)]
             .map(|(node, index)| (node, survey(Role::Full, 0, &[(6, index, 0)])));
         let plan = Plan::new(&BTreeMap::from(surveys));

@@ -23,12 +23,12 @@ use tokio::time::{Instant, sleep, timeout};
 const DELAY: Duration = Duration::from_millis(50);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long without an answer, a read is also sent to a second replica even if the first
-/// replica answers liveness probes, because it may be blocked on its disk.
+/// After this long without an answer, a read is also sent to a second replica. This applies even if
+/// the first replica answers liveness probes, because that replica may be blocked on its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
-/// Limits the reads that are also sent to a second replica (hedged) as soon as the first replica is
-/// slow, without checking whether it is alive. After a burst of `HEDGES_IN_A_BURST` hedges, at most
-/// one in this many reads is hedged in that way.
+/// Limits hedged reads: those that are also sent to a second replica as soon as the first is slow,
+/// without checking whether the first is alive. After a burst of `HEDGES_IN_A_BURST` hedged reads,
+/// at most one read in `READS_PER_HEDGE` is hedged in that way.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
@@ -243,7 +243,8 @@ mod tests {
         assert!(overtaking_fails.abandoned.lock().is_empty());
     }
 
-    /// The limit of a tenth applies in addition to an initial burst of `HEDGES_IN_A_BURST` reads.
+    /// The first `HEDGES_IN_A_BURST` repeated reads are allowed as a burst, on top of the limit of
+    /// one read in ten.
     #[tokio::test(start_paused = true)]
     async fn at_most_a_tenth_of_remote_reads_are_repeated_on_a_second_replica() {
         let (read, budget) = (short(&[80, 80]), Budget::default());

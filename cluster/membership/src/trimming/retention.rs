@@ -19,8 +19,8 @@ pub fn limit_bytes(configured: Option<u64>, storage_bytes: u64) -> u64 {
     configured.unwrap_or(storage_bytes.max(DEFAULT_LIMIT_BYTES))
 }
 
-/// One node's membership row, and the position in a journal up to which its storage is known to be
-/// durable.
+/// One node's membership row, and the journal position that the node's storage is known to have
+/// applied durably.
 pub struct Progress {
     /// The member's row in the membership table, or `None` if this node has not applied that row
     /// yet.
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn journal_trims_a_lagging_nodes_entries_only_over_the_size_limit_and_if_it_can_copy_storage() {
+    fn journal_over_its_size_limit_is_trimmed_only_if_lagging_nodes_can_copy_storage() {
         // Each case has the members with their durable positions (this node first), the position
         // that meets the size limit, and the expected trim position.
         for (members, at_limit, expected) in [

@@ -268,11 +268,11 @@ impl Cluster {
         }
     }
 
-    /// Checks, at the end of a switchover, that this cluster has the commit-stream position (the
-    /// *fork*) from which the new primary `peer` continues. Returns `None` if `peer` does not
-    /// announce the completion of this cluster's switchover. A cluster in the model has only one
-    /// node, so it cannot lag behind its own commits: if its journal ends before the fork, it was
-    /// rolled back.
+    /// At the end of a switchover, checks that this cluster's commit stream contains the *fork*:
+    /// the position from which the new primary `peer` continues. Returns `None` unless `peer`
+    /// announces that this cluster's switchover is complete. A cluster in the model has only one
+    /// node, so it cannot lag behind its own commits. If its journal ends before the fork, it was
+    /// therefore rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {
@@ -289,9 +289,9 @@ impl Cluster {
     }
 
     /// Simulates a standby's request for one batch of this cluster's commit stream. The batch
-    /// starts at `from`. It ends at the first commit that changes rows or the switchover marker
-    /// (the record of a switchover in progress), or else at the end of the stream. A batch without
-    /// such a commit is returned only if `to_end` is set, or if the stream has reached `until` or
+    /// starts at `from`. It ends at the first commit that changes either rows or the record of a
+    /// switchover in progress. If there is no such commit, it ends at the end of the stream. In
+    /// that case it is returned only if `to_end` is set, or if the stream has reached `until` or
     /// the end of its timeline.
     pub fn send(
         &self,
