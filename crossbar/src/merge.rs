@@ -34,8 +34,8 @@ pub enum MergeError {
     /// A journal delivered an entry whose position is not above the previous entry's.
     #[error("journal {journal} delivered position {} after {}", position.0, last.0)]
     OutOfOrder { journal: JournalId, last: Position, position: Position },
-    /// A journal delivered a commit too late: it was already known to have delivered all commits up
-    /// to `complete`, and this commit is at or below that timestamp.
+    /// A journal delivered a commit too late. The commit is at or below `complete`, the timestamp
+    /// up to which the journal was believed to have delivered all its commits.
     #[error(
         "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
     )]
@@ -59,8 +59,8 @@ struct JournalQueue {
     /// Closed timestamps that cannot be used yet, because the entry at their `after` position has
     /// not arrived.
     closed: VecDeque<ClosedTimestamp>,
-    /// Closed timestamps that the adjudicator sent unasked and that cannot be used yet, because the
-    /// commits that were being appended at that time have not arrived. Ordered by
+    /// Closed timestamps that the adjudicator sent without a request. Each one waits here until the
+    /// commits that were being appended when it was sent have arrived. Ordered by
     /// `in_flight_up_to`.
     pushed: VecDeque<PushedClosedTimestamp>,
     /// Bytes of the entries dropped since the last [`Merge::take_freed_bytes`].
@@ -121,8 +121,8 @@ impl JournalQueue {
         }
     }
 
-    /// The timestamp up to which this journal will be complete (no more commits at or below it will
-    /// arrive) once all closed timestamps queued in `closed` have taken effect.
+    /// The highest timestamp that this journal has closed. It includes the closed timestamps that
+    /// are still waiting in `closed` for their journal entries to arrive.
     fn closed_up_to(&self) -> Timestamp {
         self.closed.iter().fold(self.complete, |most, closed| most.max(closed.up_to))
     }
@@ -219,9 +219,10 @@ impl Merge {
             return Err(MergeError::OutOfOrder { journal, last: queue.delivered, position });
         }
         let all = transactions(&entry);
-        // The position from which the merge started may lag behind its starting watermark, for
-        // example if storage had applied only part of an entry before a restart. So skip the
-        // transactions at or below that watermark, which are already applied.
+        // Skip the transactions at or below the merge's starting watermark, because storage has
+        // already applied them. They are delivered again if the starting position lags behind that
+        // watermark, for example because storage had applied only part of an entry before a
+        // restart.
         let skipped = all.iter().take_while(|one| one.tau_commit <= queue.started_at).count();
         let mut last = queue.complete;
         for one in &all[skipped..] {
@@ -272,10 +273,10 @@ impl Merge {
         Ok(())
     }
 
-    /// Adds a closed timestamp that an adjudicator sent while some commits below it may still have
-    /// been in flight. It takes effect only once the journal is known to have delivered all commits
-    /// up to `in_flight_up_to`. That knowledge includes the commits that were in flight, because no
-    /// other closed timestamp can cover a commit that is not durable yet.
+    /// Adds a closed timestamp that an adjudicator sent without waiting for its appends in flight.
+    /// It takes effect only once the journal is known to have delivered all commits up to
+    /// `in_flight_up_to`. Another closed timestamp cannot satisfy this condition too early, because
+    /// no other closed timestamp can cover a commit that is not durable yet.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

@@ -140,7 +140,7 @@ impl World {
 }
 
 #[test]
-fn commit_is_visible_after_each_other_journal_closes_its_timestamp_once() {
+fn crossbar_asks_each_idle_journal_once_to_close_a_commit_timestamp() {
     let world = world(4);
     world.commit(2, 1, 150);
     world.wait_for(150).expect("reached");
@@ -175,7 +175,7 @@ fn watermark_reaches_the_last_commit_without_readers() {
 }
 
 #[test]
-fn crossbar_retries_failed_timestamp_closes_and_storage_applies() {
+fn crossbar_retries_after_adjudicator_and_storage_errors() {
     let world = world(2);
     world.adjudicators.failures.store(3, Ordering::SeqCst);
     *world.sink.failures.lock() = vec![

@@ -21,9 +21,9 @@ pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Se
 /// The server's TLS configuration and certificate.
 #[derive(Clone)]
 pub struct TlsIdentity {
-    /// Must offer TLS 1.2 or newer and the ALPN protocol `postgresql`. If
-    /// [`HbaRules::use_client_certificates`], it must request a client certificate without
-    /// requiring one.
+    /// The TLS configuration. It must offer TLS 1.2 or newer and the ALPN protocol `postgresql`. If
+    /// [`HbaRules::use_client_certificates`] is true, it must also request a client certificate,
+    /// but not require one.
     pub server: Arc<rustls::ServerConfig>,
     /// The certificate chain in PEM format. The server's own certificate must come first, because
     /// SCRAM channel binding hashes it.

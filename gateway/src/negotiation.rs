@@ -43,9 +43,9 @@ pub struct TlsInfo {
     pub scram: ScramServerAuth,
     /// The TLS version and cipher suite.
     pub name: String,
-    /// `None` if the client sent no certificate. Otherwise the inner value is the certificate's
-    /// common name, or `None` unless it has exactly one. The certificate is known to be signed by
-    /// the cluster's CA.
+    /// The client's certificate, which is known to be signed by the cluster's CA; `None` if the
+    /// client sent none. The inner value is the certificate's common name; it is `None` if the
+    /// certificate has no common name or several.
     pub client: Option<Option<String>>,
 }
 

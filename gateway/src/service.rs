@@ -57,8 +57,8 @@ const TERMINATE_GRACE: Duration = Duration::from_secs(5);
 /// unread input would reset the connection, and the client could lose the error.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
-/// If query processors return a session to the gateway immediately this many times in a row, the
-/// gateway pauses before each further attempt to hand it to one.
+/// If a session is handed to a query processor and comes straight back this many times in a row,
+/// the gateway pauses before each further handover.
 const QUICK_RETURNS: u32 = 8;
 const RETURN_PAUSE: Duration = Duration::from_millis(10);
 
@@ -176,8 +176,8 @@ impl Gateway {
         self.shared.admission.unauthenticated()
     }
 
-    /// Resolves once a whole `period`, starting now or later, has passed in which no client has
-    /// connected or been logging in.
+    /// Waits for a quiet interval of length `period`, during which no client connects or is logging
+    /// in. Time before this call does not count.
     pub async fn until_no_new_connections(&self, period: Duration) {
         loop {
             let (since, is_logging_in) = (Instant::now(), self.unauthenticated() > 0);

@@ -44,7 +44,7 @@ fn protocol_version_is_negotiated_down() {
 }
 
 #[test]
-fn ssl_request_is_accepted_only_while_allowed() {
+fn startup_decoder_rejects_disallowed_or_malformed_ssl_request() {
     let ssl = SSL_REQUEST.to_be_bytes();
     assert_eq!(decode(&ssl, true, false), Ok(Packet::SslRequest));
     assert!(matches!(decode(&ssl, false, true), Err(StartupError::Rejected(_))));

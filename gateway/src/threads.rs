@@ -14,9 +14,9 @@ use tokio::runtime::{Builder, Runtime};
 /// The maximum number of threads for long statements, per connection thread.
 const BLOCKING_THREADS: usize = 256;
 
-/// The tokio runtimes of stopped gateways, by thread number, for reuse by the next gateway. They
-/// keep running, because sessions spawn tasks on them that the node still needs after the gateway
-/// has stopped, such as a connection to another node.
+/// The tokio runtimes of stopped gateways, by thread number. The next gateway reuses them. They are
+/// not shut down, because they may run tasks that the node still needs, such as a connection to
+/// another node that a session opened.
 static RETIRED: Mutex<Vec<(usize, Runtime)>> = Mutex::new(Vec::new());
 
 fn take_retired(number: usize) -> Option<Runtime> {
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connection_runs_on_caller_runtime_without_threads() {
+    async fn gateway_with_zero_connection_threads_uses_the_callers_runtime() {
         let threads = ConnectionThreads::start(0).expect("nothing to start");
         let (_client, thread) = connect(&threads).await;
         assert!(!thread.starts_with("connections-"));

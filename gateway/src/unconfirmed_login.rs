@@ -82,7 +82,8 @@ mod tests {
         }
     }
 
-    /// A fake lookup of roles that returns the old password until its third attempt to catch up.
+    /// A fake directory of roles that lags behind. It returns the old password until `catch_up` has
+    /// been called three times.
     struct Lagging {
         attempts: AtomicU32,
         present: Option<RoleCredentials>,

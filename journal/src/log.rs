@@ -93,9 +93,9 @@ pub struct LogConfig {
 /// The space kept free in each segment for votes, purge positions and snapshots, which must be
 /// written even on a full disk.
 const RESERVE_BYTES_MAX: u64 = 1 << 20;
-/// The maximum size of the first WAL segment after a start. It is small, because filling the
-/// segment with zeros delays the start. Every segment is filled with zeros, because a write to a
-/// block that is only preallocated would also update the file system's journal.
+/// The maximum size of the first WAL segment after startup. It is small, because startup waits
+/// until this segment is filled with zeros. Every segment is filled with zeros, because a write to
+/// a block that is merely preallocated would also have to update the file system's journal.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 8 << 20;
 /// The smallest useful segment. It holds the header, the space reserved for votes and other
 /// metadata, and a few records.

@@ -104,8 +104,8 @@ pub enum Remainder {
     Majority,
     /// Exactly half of the voters survive. Together they have every committed entry.
     Half,
-    /// Committed entries may be missing: fewer than half of the voters survive, or only half
-    /// survive while the voters were being changed.
+    /// Committed entries may be missing. Either fewer than half of the voters survive, or exactly
+    /// half survive and a change of voters was in progress.
     Minority,
 }
 
@@ -183,9 +183,9 @@ impl Node {
         self.change(journal, ChangeMembers::ReplaceAllVoters(voters), true).await
     }
 
-    /// Lets the surviving voters, if unanimous, elect a leader and commit without the `lost` ones.
-    /// Call this on every survivor and never on a lost node. The next change of voters must be to
-    /// [`Node::survivors`].
+    /// Lets the surviving voters elect a leader and commit without the `lost` ones, provided that
+    /// all survivors agree. Call this on every survivor and never on a lost node. The next
+    /// membership change must make [`Node::survivors`] the only voters.
     ///
     /// # Errors
     /// [`MembershipError::Refused`] if more than half of the voters are lost, or half of each side

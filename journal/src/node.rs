@@ -61,9 +61,9 @@ pub struct JournalConfig {
     /// When the leader's process exits, the voters campaign one after another. This decides whether
     /// this node campaigns in the order of node ids or last.
     pub candidacy: Candidacy,
-    /// The initial number of journal entries between two consecutive points at which the log can be
-    /// trimmed. Each new WAL segment adds such a point too, and the number doubles when there are
-    /// too many points.
+    /// The log can be trimmed only at certain points, which are initially this many journal entries
+    /// apart. Each new WAL segment adds such a point too. The distance doubles when there are too
+    /// many points.
     pub trim_stride: u64,
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].
@@ -256,8 +256,8 @@ impl Node {
         Some(running.handle.clone())
     }
 
-    /// Reports that storage has persisted the entries up to `position`. They need not be delivered
-    /// again, and their WAL space is reclaimed in the background, at the cost of two fsyncs.
+    /// Reports that storage has persisted the entries up to `position`, so they need not be
+    /// delivered again. Their WAL space is reclaimed in the background, which costs two fsyncs.
     pub fn trim(&self, journal: JournalId, position: Position) {
         let Some(running) = self.running.get(&journal) else { return };
         let Some(index) = running.machine.trim(position) else { return };

@@ -97,7 +97,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journal_reader_reads_across_terms_and_retained_entries_are_not_trimmed() {
+async fn journal_entries_stay_readable_until_retention_allows_trimming() {
     let files = SimulatedFiles::new();
     for term in 0..3 {
         let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
@@ -329,7 +329,7 @@ async fn leader_among(members: &[(u64, &Member)]) -> u64 {
 
 /// Checks: D1
 #[tokio::test(flavor = "multi_thread")]
-async fn group_survives_leader_crash_and_replica_catches_up_by_snapshot() {
+async fn crashed_raft_leader_is_replaced_and_later_catches_up_by_snapshot() {
     let transport = InProcessTransport::default();
     let disks = [SimulatedFiles::new(), SimulatedFiles::new(), SimulatedFiles::new()];
     let mut members = std::collections::BTreeMap::new();

@@ -83,9 +83,9 @@ impl Node {
         Some(self.running.get(&journal)?.machine.end())
     }
 
-    /// Returns a position at or shortly before `position` from which [`Node::read_after`] can
-    /// start, together with the timestamp of the last commit up to the returned position. That
-    /// commit itself may have been trimmed. Returns `None` if `position` was trimmed.
+    /// Finds a position from which [`Node::read_after`] can start, at or shortly before `position`.
+    /// Also returns the timestamp of the last commit up to the position found; that commit itself
+    /// may have been trimmed. Returns `None` if `position` was trimmed.
     pub fn trim_point_before(
         &self,
         journal: JournalId,

@@ -203,9 +203,10 @@ impl StoppedLog {
         })
     }
 
-    /// Durably rewrites the end of a journal after a lost quorum: removes the commits above `cut`
-    /// from `tail`, and makes `takeover.voter` the only voter. The call may be repeated with the
-    /// same arguments until a Raft group has run on the log.
+    /// Durably rewrites the end of a journal's log after the quorum was lost. It removes the
+    /// commits with timestamps above `cut` from `tail`, and makes `takeover.voter` the only voter.
+    /// The call may be repeated with the same arguments, as long as no Raft group has run on the
+    /// log since.
     pub fn rewrite(
         &self,
         journal: JournalId,

@@ -245,7 +245,7 @@ impl Cluster {
 
 /// Checks: D1, F1
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_group_survives_leader_crash_and_catches_up_by_log_and_snapshot() {
+async fn crashed_raft_leader_rejoins_over_tls_and_catches_up_by_log_or_snapshot() {
     let mut cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     assert_eq!(leader, 1);

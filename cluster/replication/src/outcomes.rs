@@ -69,9 +69,10 @@ pub fn record(run: u64, commits: &[TransactionId], changes: &mut Changes) -> Res
     })
 }
 
-/// Deletes a bounded number of the commit ids that this standby has stored and no longer needs:
-/// those from before its latest full copy of the primary's rows (numbered `run`), and those older
-/// than the retention period of transaction outcomes.
+/// Deletes stored transaction ids that this standby no longer needs, up to a limit per call. An id
+/// is no longer needed if it is older than the retention period of transaction outcomes, or was
+/// stored before the standby last copied all rows from the primary. `run` is the number of that
+/// copy.
 pub fn expire(
     storage: &dyn ReadStorage,
     run: u64,

@@ -84,9 +84,9 @@ impl Peers {
     /// `None` means that they need no entries, and an empty map that they may need all.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        // A primary that has stopped writes for a switchover, or a fenced former primary, must
-        // still read its own journals at the fork. So keep every entry even if no other cluster
-        // needs it.
+        // Keep every journal entry, even if no other cluster needs it, on a primary that has
+        // stopped writes for a switchover and on a fenced former primary. Such a cluster must still
+        // read its own journals at the position where its successor took over.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }
@@ -127,7 +127,7 @@ impl Peers {
     }
 
     /// Describes the primary and its standbys. Returns the id of the latest known timeline (one
-    /// primary's period of writing), and a list of all clusters in which this cluster comes first.
+    /// primary's history) and a list of all clusters. This cluster is first in the list.
     pub fn clusters(
         &self,
         record: &Record,
@@ -180,10 +180,10 @@ mod tests {
     use crate::state::State;
     use crate::timeline::Checkpoint;
 
-    /// In a switchover from A to B, B has become the primary and has already handed that role to C,
-    /// before A has learned of either change. A must still keep its journal entries.
+    /// The primary A switches over to B, and B then hands the primary role to C. A has not learned
+    /// of either change yet, and must still keep its journal entries.
     #[test]
-    fn old_primary_keeps_journals_when_its_switchover_target_was_already_replaced() {
+    fn old_primary_keeps_journal_entries_until_it_learns_the_switchover_outcome() {
         let (own, target) = (Uuid::from_u128(1), Uuid::from_u128(2));
         let primary = State::first_primary(own, Default::default());
         let timeline = primary.timeline();

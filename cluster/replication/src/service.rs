@@ -57,9 +57,9 @@ use crate::store::{self, Record, Store, blocking};
 use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
-/// A standby keeps its own journal entries for at least this long. It may become the primary at any
-/// moment, and the other clusters would then need these entries before the new primary has worked
-/// out how much it must keep for them.
+/// A standby keeps its own journal entries for at least this long, because it may become the
+/// primary at any moment. The other clusters would then need these entries at once, before the new
+/// primary has computed which entries to keep for them.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a starting primary waits to hear whether it has been replaced.
 const STARTUP_CHECK: Duration = Duration::from_secs(2);
@@ -109,9 +109,9 @@ struct Memory {
     /// Whether this node has received a status summary or a batch of commits from another cluster
     /// since its last report to the nodes of its own cluster.
     has_peer_updates: bool,
-    /// A timestamp at or after the last change of the stored replication state (`Record`). A
-    /// standby's progress in applying commits does not count as a change. Other nodes wait for this
-    /// timestamp before they read the state again.
+    /// A timestamp at or after the last change of the stored replication state (`Record`). Other
+    /// nodes wait until they have applied this timestamp, and then read the state again. A
+    /// standby's progress in applying commits does not count as a change.
     changed_at: Timestamp,
     /// Two samples of this node's journal positions, taken about [`RECENT`] apart, which tell how
     /// far back the journals must be kept. The fields are the older sample, the newer one, and the
@@ -248,9 +248,9 @@ impl Replication {
     }
 
     /// Returns a task that calls `react` on a blocking thread whenever this cluster stops being the
-    /// primary. The node can miss such a period if the cluster soon becomes the primary again. It
-    /// notices that from the changed epoch, which rises with each change of primary, and calls
-    /// `react` then too.
+    /// primary. The cluster may become the primary again before this node has seen the demotion.
+    /// `react` is still called in that case, because the epoch has changed; the epoch rises with
+    /// each change of primary.
     pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
     where
         F: Fn() + Send + Sync + 'static,
@@ -334,8 +334,8 @@ impl Replication {
     }
 
     fn uptime(&self) -> Duration {
-        // Add a year to the uptime. Callers subtract the age of another cluster's status from the
-        // result, which would otherwise underflow if that status is older than this process.
+        // Add a year to the uptime, so that callers can subtract the age of another cluster's
+        // status without underflow. That status may be older than this process.
         self.started.elapsed() + Duration::from_secs(86_400 * 365)
     }
 

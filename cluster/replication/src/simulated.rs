@@ -15,23 +15,25 @@ pub enum Mutation {
     /// In a switchover, a standby becomes the primary without waiting for the commit by which the
     /// old primary stopped writes.
     NoMarker,
-    /// A primary that has stopped writes for a switchover ignores it when another cluster announces
-    /// that there is a new primary.
+    /// During a switchover, the primary that has stopped writes ignores another cluster's
+    /// announcement of a new primary.
     NoEpochCheck,
-    /// A standby becomes the primary when it applies the commit that stopped writes for an earlier
-    /// switchover attempt, rather than for the current one.
+    /// A standby mistakes an earlier switchover attempt for the current one. It becomes the primary
+    /// when it applies the commit that stopped writes for the earlier attempt.
     AnyMarker,
-    /// A standby assumes that it has the rows that a new primary started from whenever neither of
-    /// the two has a write above the other's watermark.
+    /// After a change of primary, a standby compares only timestamps to decide whether it has the
+    /// rows that the new primary started from. It assumes so if neither position has a write above
+    /// the other position's watermark.
     CrossByTime,
-    /// A standby assumes that it has the rows that a new primary started from whenever the last
-    /// writes of the two have the same timestamp. The correct code also compares their digests.
+    /// After a change of primary, a standby compares only the timestamps of the last write to
+    /// decide whether it has the rows that the new primary started from. The correct code also
+    /// compares `write_digest`.
     CrossByLastWrite,
     /// In a switchover, the old primary accepts any takeover position that names the same
     /// switchover attempt, without checking that its own journals contain that position.
     UncheckedFork,
-    /// A standby may continue streaming from any position that the primary's journals have reached,
-    /// without a check that it has not diverged from the primary.
+    /// The primary does not check whether a standby has diverged. It lets the standby continue
+    /// streaming from any position that the primary's journals have reached.
     OnlyPositions,
     /// A standby does not store the fact that an operator has removed it.
     ForgetRemoval,

@@ -79,8 +79,8 @@ pub enum Step {
     },
 }
 
-/// Whether an old primary's own journals contain the position at which the standby took over in a
-/// switchover (the fork).
+/// The result of checking whether the old primary's journals contain the position at which the
+/// standby took over in a switchover. That position is called the fork.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForkCheck {
     OnHistory,
@@ -88,9 +88,9 @@ pub enum ForkCheck {
     /// data directory was rolled back, so its rows may differ from those that the new primary
     /// started from.
     Diverged,
-    /// The old primary's journals are trimmed beyond that position. But the new primary took over
-    /// at the very commit by which the old primary stopped writes, so the old primary has no commit
-    /// that the new one lacks.
+    /// The old primary's journals are trimmed, so they no longer contain the position at which the
+    /// new primary took over. But that position is exactly the commit with which the old primary
+    /// stopped writes. So the old primary has no commit that the new one lacks.
     Trimmed,
 }
 
@@ -130,8 +130,8 @@ pub struct State {
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
     export: Option<Export>,
-    /// Set if the primary has reported that this standby has diverged from it. The value is the
-    /// watermark of the standby's position in the commit stream at that time.
+    /// Set if the primary has reported that this standby has diverged. The value is the watermark
+    /// that the standby had applied when it got the report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged_at: Option<Timestamp>,
     /// How far this standby has applied the primary's commit stream. It is not serialized here but
@@ -202,10 +202,10 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster has forgotten the period as primary (the timeline) that the position
-    /// `at` belongs to, because its data directory was rolled back to before it became the primary.
-    /// A check of the journals alone misses such a rollback if no earlier commit was lost, or if
-    /// `at` lacks the timestamps of the journals' last commits.
+    /// Whether this cluster has lost the timeline (its own period as primary) to which the position
+    /// `at` belongs. That happens if its data directory is rolled back to a time before it became
+    /// the primary. Checking only the journals would miss such a rollback if no earlier commit was
+    /// lost, or if `at` lacks the timestamps of the journals' last commits.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -280,8 +280,8 @@ impl State {
         }
     }
 
-    /// If `peer` announces that the standby has taken over in this primary's switchover, returns
-    /// the position in this primary's history at which it took over.
+    /// The position in this primary's history at which the standby took over. Returns `None` unless
+    /// `peer` announces that the standby has completed this primary's pending switchover.
     pub fn switchover_fork<'a>(&self, peer: &'a Announcement) -> Option<&'a Checkpoint> {
         let marker = self.marker()?;
         let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
@@ -289,13 +289,13 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns this cluster's new state after another cluster has announced its own. Like all
-    /// transitions of `State`, it returns `None` if nothing changes.
+    /// Returns this cluster's new state after it has received another cluster's announcement. Like
+    /// all transitions of `State`, it returns `None` if nothing changes.
     ///
     /// `check` says whether this cluster's journals contain the [position](State::switchover_fork)
     /// at which the standby took over in a switchover. A switchover cannot complete without that
-    /// check, because a primary whose data directory was rolled back can stop its writes a second
-    /// time, at another position, for the same switchover attempt.
+    /// check. If a primary's data directory is rolled back, the primary can stop its writes a
+    /// second time for the same switchover attempt, but at a different position.
     pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
@@ -358,11 +358,12 @@ impl State {
     }
 
     /// Moves this standby's position (its checkpoint) from one primary's history to the start of
-    /// the next primary's, if the standby has exactly the rows that the next primary started from.
-    /// Repeats this for later primaries.
+    /// the next primary's history. This requires that the standby has exactly the rows that the
+    /// next primary started from. The step is repeated for later primaries.
     ///
-    /// It would not be enough that the standby's watermark is past the last write before the change
-    /// of primary: the standby may have followed a primary that lost that write in a rollback.
+    /// Comparing timestamps would not be enough. Even if the standby's watermark is past the last
+    /// write before the change of primary, it may have streamed from a primary that had lost that
+    /// write in a rollback of its data directory.
     fn cross_forks(mut self) -> State {
         let has_same_rows = |own: &Checkpoint, fork: &Checkpoint| {
             if is_mutated(Mutation::CrossByTime) {
@@ -424,9 +425,9 @@ impl State {
             .map(|_| State { request_deadline: None, ..self.clone() })
     }
 
-    /// Makes this standby the primary, once it has applied the commit by which the old primary
-    /// stopped writes for the switchover. `start` is the current position of this cluster's own
-    /// journals.
+    /// Makes this standby the primary in a switchover. The standby must first have applied the
+    /// commit with which the old primary stopped accepting writes. `start` is the current position
+    /// of this cluster's own journals.
     pub fn take_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = self.checkpoint.as_ref().filter(|own| own.timeline == self.timeline())?;
         let has_marker = fork.marker
@@ -462,9 +463,9 @@ impl State {
         }
     }
 
-    /// Records that a former primary has exported the commits that it lost in a failover, those
-    /// after `since`. If none of them wrote replicated rows, the cluster becomes a standby without
-    /// copying the new primary's rows.
+    /// Records that this former primary has exported the commits after `since`, which it lost in a
+    /// failover. If none of these commits wrote replicated rows, the cluster becomes a standby
+    /// without copying the new primary's rows.
     pub fn exported(
         &self,
         since: &StreamPosition,
@@ -484,9 +485,9 @@ impl State {
         })
     }
 
-    /// Gives up the commits that this cluster has and the primary lacks, so that the cluster copies
+    /// Discards the commits that this cluster has but the primary lacks. The cluster must then copy
     /// the primary's rows again. A standby forgets its position in the primary's commit stream. A
-    /// former primary skips the export of the commits that it lost in the failover.
+    /// former primary does not export the commits that it lost in the failover.
     pub fn discard(&self) -> Option<State> {
         let role = match &self.role {
             Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },

@@ -51,8 +51,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns this record with a new state. If the new state makes this cluster the new primary,
-    /// the list of member clusters also gets a new revision that belongs to this primary.
+    /// Returns this record with `state` as its state. If that promotes this cluster to primary, the
+    /// list of member clusters also gets a new revision, which belongs to the new primary.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -181,14 +181,14 @@ impl Store {
         Ok(self.source.position())
     }
 
-    /// The commit timestamp of the last change of the replication state that local storage has
-    /// applied.
+    /// The commit timestamp of the last change to the replication state, as far as local storage
+    /// has applied commits.
     pub fn state_written_at(&self) -> Result<Option<Timestamp>> {
         Ok(self.source.storage.written_at(&key(STATE))?)
     }
 
-    /// Whether `position` lacks the timestamp of each journal's last commit (the heads), although
-    /// the cluster version supports storing them.
+    /// Whether `position` lacks its `heads`, the timestamps of each journal's last commit. Always
+    /// false if the cluster version does not support storing them.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
@@ -229,9 +229,8 @@ impl Store {
             let before = read(&*self.source.storage, position.watermark)?;
             let tau = position.watermark;
             let mut after = decide(before.as_ref(), &position)?;
-            // Finding each journal's last commit timestamp requires reading the journals. So add
-            // those timestamps to `position` only if it becomes the starting point of a new
-            // primary.
+            // Add the timestamp of each journal's last commit to `position` only if a new primary
+            // starts at that position. Finding these timestamps requires reading the journals.
             let timeline = after.as_ref().and_then(|after| after.state.history().last());
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;

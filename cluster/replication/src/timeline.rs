@@ -52,17 +52,18 @@ pub struct Attempt {
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// The timestamp of the last event that matters to a standby: a write of replicated rows, the
-    /// commit that stopped writes for a switchover, or the snapshot from which the standby copied
-    /// its rows. It is zero when a new primary has just taken over. No replicated row was written
-    /// between this timestamp and `position`.
+    /// The timestamp of the last event that matters to a standby. That event is a write of
+    /// replicated rows, the commit that stopped writes for a switchover, or the snapshot from which
+    /// the standby copied its rows. The timestamp is zero when a new primary has just taken over.
+    /// No replicated row was written between this timestamp and `position`.
     pub last_write: Timestamp,
-    /// The switchover attempt for which the primary stopped writes at this position, if there is
-    /// one.
+    /// If the primary stopped writes at this position for a switchover, this identifies the
+    /// switchover attempt.
     pub marker: Option<Attempt>,
-    /// A hash of the last commit timestamp of every journal, which distinguishes histories that
-    /// have the same `last_write`. It is taken at `last_write`, or at the start of the timeline if
-    /// there has been no write. `None` before cluster version 3.
+    /// A hash of the last commit timestamp of every journal. It tells apart two histories that have
+    /// the same `last_write`. The hash is computed as of `last_write`; if the current primary has
+    /// not written yet, it is computed as of that primary's takeover. `None` before cluster version
+    /// 3.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -100,19 +101,21 @@ impl Checkpoint {
         self.write_digest = self.position.heads.digest();
     }
 
-    /// Whether standbys at this position and at `other` are known to have the same rows. Both
-    /// positions must be in the same timeline (one primary's history).
+    /// Whether a standby at this position is known to have the same rows as a standby at `other`.
+    /// Both positions must be in the same primary's history (the same timeline).
     ///
-    /// Equal timestamps of the last write are not enough, so the digests of the journals are
-    /// compared too. A primary that was rolled back may have lost an earlier write in another
-    /// journal, or begun the timeline again.
+    /// Equal timestamps of the last write are not enough, so the hashes of the journals' last
+    /// commit timestamps are compared too. If the primary's data directory was rolled back, the
+    /// primary may have lost an earlier write in another journal, or may have started its timeline
+    /// a second time.
     pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
         let digests = self.write_digest.zip(other.write_digest);
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)
     }
 
     /// Whether `tau` is the timestamp of this checkpoint's last write or of its last commit. The
-    /// second test is for checkpoints from release 0.2.0, which does not count a marker as a write.
+    /// last commit is compared for the sake of release 0.2.0, in which the commit that stops writes
+    /// for a switchover does not count as a write.
     pub fn ends_at(&self, tau: Timestamp) -> bool {
         self.last_write == tau || self.position.last_commit.is_some_and(|(_, last)| last == tau)
     }

@@ -17,7 +17,8 @@ use crate::error::{Error, Result};
 use crate::peers::{Relayed, Summary};
 use crate::timeline::Checkpoint;
 
-/// A message is sent in pieces of this size, each after a byte that says whether it is the last.
+/// Messages are split into pieces of at most this size. Each piece is preceded by a byte that says
+/// whether it is the last piece.
 const PIECE_BYTES: usize = 256 << 10;
 /// The maximum size of a message between clusters: twice the largest journal entry.
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
@@ -55,8 +56,8 @@ pub struct Exchanged {
     pub directory: Option<Directory>,
 }
 
-/// What a new standby needs to know about the primary and its other standbys before it creates its
-/// data directory.
+/// Information about a primary and its existing standbys. A new standby needs it before it can
+/// create its data directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub global_id: Uuid,
@@ -124,8 +125,8 @@ pub enum Message {
     /// The primary's rows in a key range match the hash that the standby sent for that range, so
     /// they need not be copied.
     Same,
-    /// All of the primary's rows in `range`. The range is part of a key range for which the standby
-    /// has sent a hash of its own rows.
+    /// All rows that the primary has in `range`. `range` lies within a key range for which the
+    /// standby has sent a hash of its own rows.
     Rows {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn standby_position_without_digest_keeps_its_cluster_version_2_wire_format() {
+    fn standby_position_stays_wire_compatible_with_cluster_version_2() {
         let heads = [(protocol::JournalId(0), Timestamp(9))].into_iter().collect();
         let old = Checkpoint::of_snapshot(Default::default(), Default::default());
         let position = archive::stream::StreamPosition { heads, ..Default::default() };

@@ -103,8 +103,9 @@ fn merge_skips_already_applied_transactions_of_an_entry_after_restart() {
 fn merge_rejects_invalid_journal_input() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     merge.close(closed(0, 200, 0)).expect("valid");
-    // A commit at or below the initial watermark (100) would be skipped as already applied. A
-    // commit between that watermark and the closed timestamp (200) is an error.
+    // Deliver a commit between the initial watermark (100) and the closed timestamp (200), which is
+    // an error. A commit at or below the initial watermark would only be skipped as already
+    // applied.
     assert!(matches!(
         merge.deliver(JournalId(0), Position(1), entry(&[150])),
         Err(MergeError::CommitBelowComplete { .. })

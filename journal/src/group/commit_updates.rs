@@ -35,8 +35,8 @@ pub(crate) struct CoalescedAppends<S> {
     input: Fuse<S>,
     follower: u64,
     reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    /// A timer that every append with entries restarts. If it has not expired when the next entries
-    /// arrive, the journal is busy.
+    /// A timer that detects whether the journal is busy. Every append that carries entries restarts
+    /// it. The journal is busy if the next entries arrive before the timer expires.
     quiet_timer: Option<Pin<Box<Sleep>>>,
     is_busy: bool,
 }
@@ -68,9 +68,9 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         Some(append)
     }
 
-    /// Delays `append` if it only carries a new commit index. Returns the next append that has
-    /// entries, or the latest commit index update once the follower has readers or the maximum
-    /// delay has passed.
+    /// Holds `append` back if it carries only a new commit index. If an append with entries arrives
+    /// first, that append is returned instead. Otherwise the latest commit index update is
+    /// returned, as soon as the follower has readers or the maximum delay has passed.
     async fn delay(&mut self, mut append: Append) -> Append {
         let Some(reading_nodes) = &mut self.reading_nodes else { return append };
         let has_readers = reading_nodes.wait_for(|nodes| nodes.contains(&self.follower));

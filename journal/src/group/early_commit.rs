@@ -68,7 +68,7 @@ impl SyncState {
     }
 
     /// The last entry that both this node and the leader have synced to disk. Returns `None` unless
-    /// the last entry that each of them has synced is from the leader's current term.
+    /// both synced logs end with an entry of the leader's current term.
     fn common_prefix(&self) -> Option<Synced> {
         let leader = self.leader?;
         let (theirs, own) = (entry_id(&leader.last), entry_id(&self.own?));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_commits_early_only_current_term_entries_that_it_and_the_leader_synced() {
+    fn early_commit_needs_a_current_term_entry_synced_by_leader_and_follower() {
         assert_eq!(early_commit_point(3, (3, 9), (3, 7)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (3, 7), (3, 9)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (2, 7), (2, 7)), None, "an entry of an earlier term");

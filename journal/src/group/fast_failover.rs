@@ -70,10 +70,10 @@ pub(crate) async fn watch(
         if !transport.is_down(leader) {
             continue;
         }
-        // End the leader's lease on this node, so that the node can grant votes. openraft ends the
-        // lease only on a request to transfer the leadership to another node, so send it such a
-        // request. If the leader is alive, its next message renews the lease. An error means that
-        // the group has stopped, which the next iteration detects.
+        // End the leader's lease on this node, so that the node can grant votes. openraft ends a
+        // lease only when it is asked to transfer the leadership to another node, so send such a
+        // request. If the leader is alive, its next message renews the lease. The result is
+        // ignored: an error means that the group has stopped, which the next iteration detects.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
         // Before campaigning, wait until the other voters have also noticed that the leader is
         // down, and then for this node's turn.

@@ -190,8 +190,8 @@ impl Receiver {
     }
 }
 
-/// Stores the WAL space that was reserved for all entries of `request` in the first entry that
-/// carries a journal entry.
+/// Attaches `reservation`, the WAL space reserved for all of `request`, to the first Raft entry in
+/// `request` that carries a journal entry.
 fn attach_reservation(
     request: &mut AppendEntriesRequest<JournalTypes>,
     reservation: Arc<Reservation>,

@@ -96,8 +96,9 @@ struct TrimPoints {
     /// The newest WAL segment in which a trim point (a saved state up to which the log can be
     /// trimmed) has been recorded.
     segment: Option<u64>,
-    /// The position up to which the journal may be trimmed: what storage has persisted
-    /// (`requested`), but no further than readers allow (`limit`).
+    /// The position up to which the journal may be trimmed. It follows the position that storage
+    /// has persisted (`requested`), but does not advance beyond the position that readers allow
+    /// (`limit`).
     trim: Position,
     /// The highest position that storage has reported as persisted.
     requested: Position,
@@ -108,9 +109,9 @@ struct TrimPoints {
 }
 
 impl StateMachineShared {
-    /// Makes a Raft snapshot durable, unless a newer one is durable already. That can happen
-    /// because snapshots are built concurrently with the state machine, which may meanwhile have
-    /// installed the leader's snapshot and purged the log up to it.
+    /// Makes a Raft snapshot durable, unless a newer one is durable already. A newer one can exist
+    /// because the state machine keeps running while a snapshot is built. In that time it may
+    /// install the leader's snapshot and purge the log up to it.
     async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
         let mut saved = self.saved.lock().await;
         if state.applied >= *saved {
@@ -191,9 +192,9 @@ impl TrimPoints {
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         match self.states.back_mut() {
-            // Only Raft's own entries (blank and membership entries) were applied since this saved
-            // state. They are never delivered to storage, so they may be trimmed with it: replace
-            // the saved state with the current one.
+            // Replace the saved state with the current one, because only Raft's own entries (blank
+            // and membership entries) were applied in between. Such entries are never delivered to
+            // storage, so they can be trimmed as soon as the entries before them can.
             Some(point) if point.position == state.position => {
                 point.clone_from(state);
                 return;
@@ -347,9 +348,9 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 }
             }
             self.feed.push(deliveries);
-            // Publish a new term only after `feed.push` above. Publishing it makes `lead` return,
-            // and the caller of `lead` relies on all entries of earlier terms having been queued
-            // for delivery.
+            // Publish a new term only after the call of `feed.push` above. Publishing the term
+            // makes `lead` return. Its caller assumes that all entries of earlier terms are already
+            // queued for delivery.
             if let Some(term_start) = self.term_start.take() {
                 self.shared.leadership.send_replace(Some(term_start));
             }

@@ -166,8 +166,9 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
         let done: Completion =
             Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
         self.log.append(self.group, entries, done);
-        // If this method returns `Ok`, openraft may read the entries back before the callback
-        // reports that the WAL rejected them. So also return the error here if the WAL has stopped.
+        // If the WAL has stopped, return the error here as well as through the callback. After an
+        // `Ok`, openraft might read the entries back before the callback has reported that the WAL
+        // rejected them.
         self.log.refusal().map_or(Ok(()), |failure| Err(failure.into()))
     }
 

@@ -42,8 +42,8 @@ pub enum RecordKind {
     Committed = 5,
     /// The group's latest snapshot, in the payload.
     Snapshot = 6,
-    /// Marks the end of the copy of every group's vote, purge position and snapshot that is written
-    /// at the start of a segment.
+    /// Marks the end of a checkpoint. A checkpoint is written at the start of a segment, and
+    /// repeats every Raft group's vote, purge position and snapshot.
     Checkpoint = 7,
 }
 
@@ -62,7 +62,7 @@ impl RecordKind {
     }
 }
 
-/// The `index` value in a [`RecordKind::Truncate`] record which means that all of the group's
+/// In a [`RecordKind::Truncate`] record, this `index` value means that all of the Raft group's
 /// entries are removed.
 pub const KEEP_NONE: u64 = u64::MAX;
 

@@ -209,9 +209,9 @@ fn record_at(sequence: u64, bytes: &[u8], offset: u64) -> Option<(RecordHeader, 
     (checksum(sequence, payload) == header.payload_crc).then_some((header, payload))
 }
 
-/// Looks for a valid record in a write batch that starts after the damaged record at offset
-/// `damaged`, and returns the offset of that valid record. If there is one, the damaged record had
-/// been durable, so the damage is not a torn write.
+/// Searches for a valid record that belongs to a later write batch than the damaged record at
+/// offset `damaged`. Returns the offset of the valid record. If one exists, the damaged record had
+/// already been durable, so the damage is not a torn write.
 fn later_batch(sequence: u64, bytes: &[u8], damaged: u64) -> Option<u64> {
     let mut offset = damaged + 8;
     while let Some(rest) = bytes.get(offset as usize..) {

@@ -537,8 +537,9 @@ impl Writer {
         }
     }
 
-    /// Queues obsolete segments for removal, oldest first. A segment is obsolete when its entries
-    /// are purged and a later segment has a copy of every group's metadata (a checkpoint).
+    /// Queues obsolete segments for removal, oldest first. A segment is obsolete when all its
+    /// entries are purged and a later segment contains a checkpoint, which is a copy of every Raft
+    /// group's metadata.
     pub fn collect_obsolete(&mut self) {
         let mut obsolete = 0;
         for (position, segment) in self.segments.iter().enumerate() {

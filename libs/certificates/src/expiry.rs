@@ -42,7 +42,7 @@ impl Chain {
         self.intermediates.iter().chain(&self.authorities[signers])
     }
 
-    /// The seconds until the first certificate of the chain expires.
+    /// The number of seconds until the earliest expiry of any certificate in the chain.
     pub fn seconds_left(&self) -> i64 {
         self.issuers().map(CertificateInfo::seconds_left).fold(self.own.seconds_left(), i64::min)
     }

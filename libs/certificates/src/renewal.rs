@@ -22,8 +22,8 @@ use crate::own::OWN_SUBJECT;
 use crate::revocation::{Revoked, next_serial};
 
 pub const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
-/// A file in the CA's directory that holds the time of the last `quorate cert rotate`. Each node
-/// keeps a copy of the last version of this file that it has acted on.
+/// The name of a file in the CA's directory. The file holds the time of the last `quorate cert
+/// rotate`. When a node has acted on the file, it keeps a copy of it.
 pub const ROTATION_FILE: &str = "ca.rotated";
 
 /// Asks all nodes that use this CA directory to issue themselves new certificates.

@@ -44,16 +44,16 @@ fn series_of(serial: &[u8]) -> Option<&[u8]> {
         .then(|| &serial[..SERIES_BYTES])
 }
 
-/// The key under which a certificate is looked up among the revoked ones: its issuer, and the
-/// prefix of its serial number that renewals keep. If the serial number has no such prefix, all of
-/// it is used.
+/// The key under which a certificate is looked up in the set of revoked certificates. It consists
+/// of the issuer and the leading bytes of the serial number, which stay the same across renewals.
+/// If the serial number has no such prefix, the whole serial number is used.
 fn scope((issuer, serial): CertificateId) -> CertificateId {
     (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
 }
 
-/// Generates a certificate serial number. If the new certificate renews the certificate `renewed`,
-/// it keeps the leading bytes of that serial number, so that both can be revoked together.
-/// Otherwise the leading bytes are new.
+/// Generates a certificate serial number. If the new certificate is a renewal of `renewed`, its
+/// serial number starts with the same bytes as the old one, so that both certificates can be
+/// revoked together. Otherwise those leading bytes are new.
 pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
     let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
     let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();

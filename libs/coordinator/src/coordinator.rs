@@ -13,8 +13,8 @@ pub const MAX_ATTEMPTS: u32 = 3;
 /// The maximum number of status queries that the coordinator sends before it reports the outcome as
 /// unknown.
 pub const MAX_STATUS_QUERIES: u32 = 3;
-/// How long the coordinator first waits for a reply before it sends the request again; each later
-/// timeout is twice as long. It exceeds the time for which a shard's vote is valid, so most
+/// How long the coordinator waits for the first reply before it sends the request again. Each later
+/// timeout is twice as long. This time is longer than a shard's vote stays valid, so most
 /// transactions end before their request is repeated.
 pub const FIRST_TIMEOUT_NANOS: u64 = 2_000_000_000;
 
@@ -25,9 +25,9 @@ pub enum Event {
     Reply(Outcome),
     /// The deciding shard's answer to a status query.
     Status(ShardStatus),
-    /// The deciding shard's journal has delivered the transaction on the coordinator's node, whose
-    /// clock now has the lower bound `earliest`. The coordinator ignores the event unless the
-    /// commit wait is over.
+    /// The coordinator's node has received the committed transaction from the deciding shard's
+    /// journal. `earliest` is the current lower bound of that node's clock. The coordinator ignores
+    /// this event unless the commit wait is over.
     Delivered { tau_commit: Timestamp, earliest: Timestamp },
     /// The time from the last [`Action::Wait`] has passed.
     Timeout,
@@ -64,13 +64,15 @@ pub struct Coordinator {
     request: CommitRequest,
     route: Option<Route>,
     state: State,
-    /// A refusal of one copy of a commit request that was sent several times. Another copy may
-    /// still commit, so the refusal is reported only once a status query confirms the abort.
+    /// A refusal that arrived after the commit request had been sent more than once. Another copy
+    /// of the request may still commit, so the refusal is reported only after a status query has
+    /// confirmed the abort.
     refusal: Option<Refusal>,
 }
 
 /// Whether a refusal proves that the transaction is aborted. A commit request may be sent several
-/// times, and the refusals excluded here say only that one of these copies had no effect.
+/// times. The refusals listed in this function prove only that one copy of the request had no
+/// effect.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }
@@ -269,7 +271,7 @@ mod tests {
     ///
     /// Checks: A1
     #[test]
-    fn too_old_refusal_of_a_resent_commit_is_unknown_unless_a_status_query_resolves_it() {
+    fn resent_commit_refused_as_too_old_needs_a_status_query_to_learn_its_outcome() {
         let too_old = Outcome::Refused(Refusal::TooOld { floor: Timestamp(9) });
         let (mut moved, _) = started();
         step(&mut moved, Event::Timeout);
@@ -285,7 +287,7 @@ mod tests {
 
     /// Checks: A1
     #[test]
-    fn unknown_commit_reply_is_the_outcome_unless_a_status_query_resolves_it() {
+    fn coordinator_sends_a_status_query_when_the_commit_outcome_is_unknown() {
         let (mut lost, _) = started();
         step(&mut lost, Event::Reply(unknown()));
         let done = step(&mut lost, Event::Status(ShardStatus::Unknown));
@@ -299,7 +301,7 @@ mod tests {
 
     /// Checks: L1
     #[test]
-    fn delivery_ends_a_commit_only_after_the_commit_wait() {
+    fn coordinator_reports_a_locally_delivered_commit_only_after_commit_wait() {
         let tau_commit = Timestamp(9);
         let delivered = |earliest| Event::Delivered { tau_commit, earliest: Timestamp(earliest) };
         let (sent, _) = started();

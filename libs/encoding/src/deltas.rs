@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn applied_deltas_equal_the_reencoded_row() {
+    fn adding_deltas_to_an_encoded_row_matches_encoding_the_updated_row() {
         let sum = add_to_columns(&row(40, Datum::Int8(-1)), [(1, 2), (2, -5)]).expect("counters");
         assert_eq!(sum, row(42, Datum::Int8(-6)));
         assert!(matches!(decode_row(&sum, &TYPES).expect("a row")[3], Datum::Int4(7)));

@@ -236,9 +236,9 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
                 return Err(EncodingError::WrongType);
             }
         }
-        // Only the catalog knows how a user-defined type is represented, so store the value's
-        // `Datum` variant (its kind) with it. All values of one type have the same kind, so the
-        // order is unaffected.
+        // Store a byte that names the value's `Datum` variant, because only the catalog knows how a
+        // user-defined type is represented. All values of one type have the same variant, so this
+        // byte does not affect the order.
         None => {
             out.push(own as u8);
             if let Datum::Array(array) = value {

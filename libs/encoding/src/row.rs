@@ -47,7 +47,7 @@ fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
 }
 
 /// Appends the encoded row. `types` has one entry per value. A value of a user-defined type is
-/// stored together with its `Datum` variant (its kind), because otherwise decoding it would need
+/// stored together with a byte that names its `Datum` variant, so that it can be decoded without
 /// the catalog.
 pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<(), EncodingError> {
     if values.len() != types.len() {
@@ -203,7 +203,8 @@ impl<'a> RowView<'a> {
         Ok(Some(values + extent.start..values + extent.end))
     }
 
-    /// The number that the writing transaction stored in the row for `xmin` to report, if any.
+    /// The value that the `xmin` column reports for this row, if the writing transaction stored one
+    /// in it.
     pub fn stamp(&self) -> Option<u32> {
         let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
         Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))

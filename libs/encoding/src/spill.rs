@@ -1,5 +1,5 @@
-//! A self-describing encoding of any datum, for spill files and descriptors: a kind byte, a length
-//! if the kind has no fixed one, and the value.
+//! A self-describing encoding of any datum, for spill files and descriptors. It consists of a byte
+//! for the `Datum` variant, the length unless that variant has a fixed length, and the value.
 
 use types::Datum;
 

@@ -16,23 +16,25 @@ use crate::{Exceeded, Retained, ticker};
 /// Work counts as long-running after this many ticks of the coarse timer. Two ticks guarantee that
 /// at least one whole tick period has passed.
 const LONG_TICKS: u64 = 2;
-/// A statement that has allocated this many bytes is expected to run long. The other connections
-/// that share its thread are then moved to another thread at once, instead of after `LONG_TICKS`.
+/// A statement that has allocated this many bytes is expected to run for a long time. The other
+/// connections that share its thread are then moved to another thread at once, instead of after
+/// `LONG_TICKS`.
 const LONG_BYTES: usize = 4 << 20;
 
-/// The session whose statement's memory an [`Account`] tracks. Any call of `limits::check` may call
-/// these methods, so they must not take a lock that a statement may hold.
+/// The interface through which an [`Account`] calls back into the session that runs the statement.
+/// Any call of `limits::check` may call these methods, so they must not take a lock that a
+/// statement may hold.
 pub trait Supervisor: Send + Sync {
     /// Fails if the statement was cancelled or has timed out.
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>>;
 
-    /// Called when the statement has occupied a thread that also serves other connections
-    /// ([`ThreadKind::Shared`]) for too long. Moves those connections to another thread.
+    /// Moves the other connections that this thread serves to another thread. It is called when the
+    /// statement has occupied a shared thread ([`ThreadKind::Shared`]) for too long.
     fn unblock_thread(&self);
 }
 
-/// Whether the current thread also serves other connections (`Shared`), which wait while a
-/// statement runs, or only this statement (`Dedicated`).
+/// Whether the current thread also serves other connections (`Shared`) or only this statement
+/// (`Dedicated`). On a shared thread, the other connections wait while a statement runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ThreadKind {
     Shared,
@@ -67,9 +69,9 @@ impl Account {
         Account::with_retained(supervisor, Retained::default())
     }
 
-    /// Creates a memory account for a session's statements. Values that those statements pass to
-    /// `retain` go into the existing set `retained`, so a session that outlives the account still
-    /// keeps them alive.
+    /// Creates a memory account for a session's statements. Values that the statements pass to
+    /// `retain` are stored in the existing set `retained`, so the session can keep them alive after
+    /// the account is dropped.
     pub fn with_retained(supervisor: Arc<dyn Supervisor>, retained: Retained) -> Arc<Account> {
         ticker::start();
         Arc::new(Account { charged: AtomicUsize::new(0), supervisor, retained })
@@ -139,8 +141,8 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// The set that keeps values alive for the current session; `None` if this thread does not work for
-/// a session.
+/// The set in which `retain` stores values to keep them alive for the current session; `None` if
+/// this thread is not working for a session.
 pub(crate) fn retained() -> Option<Retained> {
     ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
 }
@@ -161,17 +163,17 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Resets this thread's count of charged memory to zero if the thread does not work for a session's
-/// statement, as in a step of a background job.
+/// Restarts the count of this thread's allocated memory from zero. It does so only if the thread is
+/// not running a session's statement, for example in a step of a background job.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());
     }
 }
 
-/// Returns the bytes of memory charged to the statement. If the statement has run long, this also
-/// checks whether it was cancelled. If it has run long or allocated much on a thread that other
-/// connections share, this moves those connections to another thread.
+/// Returns the bytes of memory charged to the statement, and also supervises it. A long-running
+/// statement is checked for cancellation. If the statement is long-running or has allocated much
+/// memory, any other connections that share its thread are moved to another thread.
 pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
     let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
     ATTACHED.with_borrow(|attached| {

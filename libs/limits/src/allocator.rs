@@ -16,9 +16,9 @@ static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 struct Counter {
     published: Cell<isize>,
     pending: Cell<isize>,
-    /// The thread adds `pending` to the process-wide total when the magnitude of `pending` exceeds
-    /// this limit. The limit is zero before [`FlushOnExit`] is registered and after it has run, so
-    /// that no bytes go uncounted when the thread exits.
+    /// The limit for `pending`: when its absolute value exceeds this, the thread adds it to the
+    /// process-wide total. The limit is zero before [`FlushOnExit`] is registered and after it has
+    /// run, so that no bytes go uncounted when the thread exits.
     batch: Cell<usize>,
     /// The allocations that the thread has not yet added to the process-wide total.
     allocations: Cell<u64>,
@@ -107,8 +107,8 @@ pub fn heap_bytes() -> usize {
 }
 
 /// The number of allocations and reallocations of this process; zero unless [`CountingAllocator`]
-/// is the global allocator. Threads report in batches, so fewer than 1,024 allocations of each
-/// running thread are missing from the total.
+/// is the global allocator. Threads add to the total in batches, so it can be short by fewer than
+/// 1,024 allocations per running thread.
 pub fn allocations() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
 }

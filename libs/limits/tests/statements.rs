@@ -48,7 +48,7 @@ fn stack_check_turns_endless_recursion_into_an_error() {
 }
 
 #[test]
-fn endless_statement_moves_other_connections_off_its_thread_once_and_is_cancelled() {
+fn endless_statement_can_be_cancelled_and_does_not_block_other_connections() {
     let session = Arc::new(Session { cancelled: true, ..Session::default() });
     let result = run(Arc::clone(&session), || (0..u64::MAX).for_each(|_| limits::check()));
     assert!(matches!(result, Err(Exceeded::Interrupted(_))));
@@ -66,7 +66,7 @@ fn statement_memory_is_summed_over_its_threads() {
 }
 
 #[test]
-fn freed_cached_and_released_memory_is_not_charged() {
+fn statement_is_not_charged_for_memory_that_it_frees_or_hands_off() {
     let result = run(Arc::default(), || {
         drop(allocate(9));
         let _cached = limits::uncharged(|| allocate(9));
@@ -79,7 +79,7 @@ fn freed_cached_and_released_memory_is_not_charged() {
 }
 
 #[test]
-fn panic_in_a_statement_is_not_caught_as_a_limit_error_and_ends_limit_checks() {
+fn panic_in_a_statement_is_not_converted_to_a_limit_error() {
     assert!(std::panic::catch_unwind(|| run(Arc::default(), || panic!("a defect"))).is_err());
     assert!(std::panic::catch_unwind(|| limits::check_depth(2, 1)).is_ok());
 }

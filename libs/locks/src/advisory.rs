@@ -214,8 +214,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         std::mem::take(&mut self.0.holders).into_vec()
     }
 
-    /// Installs holders that acquired this advisory lock in another instance of it. Returns
-    /// `false`, and changes nothing, if this instance already has a holder.
+    /// Adds holders that were taken from another `ReentrantLock` value, which represented the same
+    /// advisory lock. Returns `false`, and changes nothing, if `self` already has a holder.
     pub fn adopt(&mut self, holders: &[Holder<O>]) -> bool {
         let is_free = self.0.holders.is_empty();
         if is_free {

@@ -159,9 +159,9 @@ impl Handle {
         });
     }
 
-    /// Releases, in the background, the locks whose requests had these sequence numbers. A range
-    /// that starts at zero means that the transaction has ended. No commit made under these locks
-    /// has a timestamp above `horizon`.
+    /// Releases, in the background, the locks that were requested with the sequence numbers in
+    /// `sequences`. A range that starts at zero means that the transaction has ended. `horizon` is
+    /// an upper bound on the timestamp of any commit made under these locks.
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {

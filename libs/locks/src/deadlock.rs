@@ -58,9 +58,9 @@ pub fn check(
     overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
 }
 
-/// Finds the member of the wait cycle whose deadlock check would detect the cycle, and the time of
-/// that check. This is the first check that is due after the cycle formed. If all checks were due
-/// before it formed, it is the earliest check.
+/// Returns the member of the wait cycle whose deadlock check would detect the cycle, and the time
+/// of that check. That is the first check that is due after the cycle formed. If every check was
+/// due before the cycle formed, the earliest check is chosen.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;
@@ -77,9 +77,10 @@ fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
     (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
 }
 
-/// Finds the process to move ahead in its lock queue in order to break the deadlock `cycle`. A
-/// candidate is a process that waits for the next one in the cycle only because it is queued behind
-/// it. The last candidate is chosen, counting from the process that `first_to_check` returns.
+/// Chooses the process that moves ahead in its lock queue to break the deadlock `cycle`. A process
+/// is a candidate if it waits for the next process in the cycle only because of the queue order.
+/// Going around the cycle from the process that `first_to_check` returns, the last candidate is
+/// chosen.
 fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
     let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
     if !cycle.iter().any(is_due) {
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_graph_search_terminates_on_a_cycle_through_its_start() {
+    fn shortest_path_search_terminates_on_a_cyclic_wait_for_graph() {
         let blockers = |owner: usize| [vec![1], vec![0, 2], vec![3], vec![]][owner].clone();
         assert_eq!(shortest_path(0, 3, blockers), Some(vec![0, 1, 2]));
         assert_eq!(shortest_path(0, 4, blockers), None);
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_of_a_two_queue_deadlock_move_the_same_waiter_ahead() {
+    fn deadlocked_sessions_agree_on_which_waiter_jumps_its_lock_queue() {
         let entries = [
             waits(1, 0, &[3], &[]),
             waits(2, 1, &[4], &[]),
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn second_upgrade_of_a_table_lock_fails_without_a_timeout() {
+    fn second_session_to_upgrade_a_table_lock_is_the_deadlock_victim_at_once() {
         let upgrade = |entry| Entry { mode: Mode::AccessExclusive, ..entry };
         let entries = [waits(2, 0, &[1], &[]), waits(1, 5, &[2], &[])].map(upgrade);
         assert_eq!(check(1, &entries, 5, none), Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });

@@ -16,8 +16,8 @@ use crate::message::Owner;
 struct Departure {
     map: ShardMap,
     to: u32,
-    /// The sessions whose row locks were copied to node `to` in a leader transfer and may still be
-    /// held there, each with the sequence number of its latest lock request.
+    /// The sessions whose row locks were copied to node `to` in a leader transfer, and may still be
+    /// held there. Each session maps to the sequence number of its latest lock request.
     owners: BTreeMap<Owner, u64>,
     /// Whether this node has stopped leading the shard, which completes the handover of its locks.
     is_complete: bool,
@@ -43,8 +43,8 @@ impl Departures {
         self.0.remove(&shard);
     }
 
-    /// Resumes serving row locks for each shard whose locks this node had handed over, if the node
-    /// has since been elected its leader again.
+    /// Resumes serving row locks for the shards that this node leads again, after it had handed
+    /// their locks to another leader.
     pub fn reopen(&mut self, leads: impl Fn(ShardId) -> bool) {
         self.0.retain(|shard, departure| !(departure.is_complete && leads(*shard)));
     }
@@ -53,8 +53,8 @@ impl Departures {
         self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
     }
 
-    /// Returns the shards to whose next leaders this lock release must be forwarded, because the
-    /// locks may have been copied there. Each shard is paired with its next leader.
+    /// Returns the shards whose next leader may have a copy of the released locks, each paired with
+    /// that leader. The caller must forward the release to these leaders.
     pub fn forward(&mut self, owner: Owner, sequences: &Range<u64>) -> Vec<(ShardId, u32)> {
         let mut successors = Vec::new();
         for (shard, departure) in &mut self.0 {

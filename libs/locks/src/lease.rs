@@ -21,8 +21,9 @@ impl<T: Copy + Ord, V> Lease<T, V> {
     }
 }
 
-/// A set of leases, at most one for each owner. An expired lease stays until it is removed, so that
-/// the caller can first release what the lease protected, or shut its owner out.
+/// A set of leases, at most one for each lease holder (`O`). An expired lease stays in the set
+/// until the caller removes it. That lets the caller first release what the lease protected, or
+/// block further use by its holder.
 #[derive(Clone, Debug)]
 pub struct Leases<O, T, V>(HashMap<O, Lease<T, V>>);
 

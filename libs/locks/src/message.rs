@@ -56,8 +56,8 @@ pub struct Acquire {
 pub struct Grant {
     /// How many keys, counted from the start of the request, were granted or skipped.
     pub granted: usize,
-    /// No earlier holder of these keys that this lock table knows of has committed above this
-    /// timestamp. A read at this timestamp therefore sees their writes.
+    /// An upper bound on the commit timestamps of the earlier holders of these keys, as far as this
+    /// lock table knows them. A read at this timestamp therefore sees their writes.
     pub horizon: Timestamp,
     pub status: Status,
 }
@@ -101,8 +101,8 @@ pub enum Request {
         shard: ShardId,
         rows: RowLocks,
     },
-    /// A lock release that the shard's previous leader received and forwards to the new leader. It
-    /// is sent only after the shard's locks were moved with an `Import` request.
+    /// A lock release that the shard's previous leader has forwarded to the new leader. It is sent
+    /// only after the shard's locks were moved with an `Import` request.
     Forwarded {
         owner: Owner,
         sequences: Range<u64>,

@@ -70,7 +70,8 @@ impl Mode {
         matches!(self, Probe | KeyShare | AccessShare | RowShare | RowExclusive)
     }
 
-    /// The name in `pg_locks`, which shows a row lock as a table mode with the same conflicts.
+    /// The name of this mode in `pg_locks`. A row lock mode is shown under the name of the table
+    /// lock mode that has the same conflicts.
     pub fn name(self) -> &'static str {
         match self {
             Mode::AccessShare | Mode::KeyShare => "AccessShareLock",
@@ -85,8 +86,8 @@ impl Mode {
     }
 }
 
-/// The lock modes that one session holds on one key. They are stored as the set of modes that
-/// conflict with any of them.
+/// The lock modes that one session holds on one key. The value is not the set of held modes itself,
+/// but the set of all modes that conflict with a held mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ModeSet(u16);
 

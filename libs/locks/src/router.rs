@@ -54,9 +54,9 @@ pub enum Target {
     /// responsible for its keys, and any other request to all nodes.
     Cluster,
     Node(u32),
-    /// The request goes to `node`, which the session earlier asked for row locks, and also to the
-    /// current leaders of those locks' shards. `shards` is a bit set in which shard `n` is bit `n %
-    /// 64`.
+    /// The request goes to `node`, from which the session requested row locks earlier. It also goes
+    /// to the current leaders of the shards of those locks. `shards` is a bit set in which shard
+    /// `n` is bit `n % 64`.
     Leader {
         node: u32,
         shards: u64,
@@ -68,8 +68,8 @@ fn bit(shard: ShardId) -> u64 {
 }
 
 impl Target {
-    /// Merges the destination `other` into this one, if both name the same node. Returns whether a
-    /// request to this destination now also reaches everything that `other` does.
+    /// If `other` and this target name the same node, merges `other` into this target. Returns
+    /// whether this target now covers all the destinations of `other`.
     pub(crate) fn absorb(&mut self, other: Target) -> bool {
         match (self, other) {
             (Target::Leader { node, shards }, Target::Leader { node: same, shards: more })
@@ -98,8 +98,8 @@ pub trait Router: Send + Sync {
 pub struct NodeRouter {
     server: Arc<Server>,
     network: Box<dyn Network>,
-    /// For each shard whose row locks this node has handed to the next leader, a channel that
-    /// closes when the locks have been sent.
+    /// Has an entry for each shard whose row locks this node has handed to the next leader. The
+    /// entry is a channel that closes when the locks have been sent.
     copies: Mutex<BTreeMap<ShardId, watch::Receiver<()>>>,
 }
 
@@ -137,8 +137,9 @@ impl NodeRouter {
         }
     }
 
-    /// Sends `request` to `node` and to the current leaders of `shards`. Row locks move with their
-    /// shard's leadership, and the node that granted them may have stopped since.
+    /// Sends `request` to `node`, which granted row locks, and to the current leaders of `shards`.
+    /// The leaders need it too, because row locks move with their shard's leadership, and `node`
+    /// may have stopped in the meantime.
     async fn send_to_leaders(&self, node: u32, shards: u64, request: Request) {
         let mut nodes = self.leaders(shards);
         if !nodes.contains(&node) {

@@ -116,9 +116,9 @@ impl Server {
         successors
     }
 
-    /// Acquires the requested locks. It waits for at most one key and then replies, so that the
-    /// requester sees each step of progress. Returns `None` if the locks of a key's shard were
-    /// handed to the shard's next leader.
+    /// Acquires the requested locks. The call waits for at most one key before it returns, so that
+    /// the requester sees each step of progress. Returns `None` if this node has handed the locks
+    /// of a requested key's shard to the next leader.
     pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();

@@ -21,8 +21,8 @@ use crate::transaction::{
 pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;
 
-    /// Commits like [`Commit::commit`], and also passes the session whose client awaits the
-    /// outcome. An implementation that forwards commits for another process needs it, because it
+    /// Commits like [`Commit::commit`], and also names the session whose client awaits the outcome.
+    /// An implementation that commits on behalf of another process needs the session, because it
     /// may have to reply to that client itself.
     fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
         self.commit(request)
@@ -67,9 +67,9 @@ pub trait TimestampCloser: Send + Sync {
     ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>>;
 }
 
-/// A closed timestamp that a leader sends without being asked, and without waiting for its appends
-/// in flight. The receiver may use it only after the journal has delivered the entry at
-/// `closed.after` *and* all commits up to `in_flight_up_to`.
+/// A closed timestamp that a leader sends without being asked. The leader does not wait for its
+/// appends in flight before it sends one. So the receiver may use it only after the journal has
+/// delivered the entry at `closed.after` *and* all commits up to `in_flight_up_to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PushedClosedTimestamp {
     pub closed: ClosedTimestamp,

@@ -66,16 +66,16 @@ pub fn is_temporary(key: &[u8]) -> bool {
     table_of(key).is_some_and(|table| table.0 >= FIRST_TEMPORARY_TABLE)
 }
 
-/// Builds the id of table `number` among the tables that are assigned to the region with index
-/// `home`; `None` if either is out of range.
+/// Builds the id of a table that is assigned to a region, from the region's index `home` and the
+/// table's `number`. Returns `None` if either is out of range.
 pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     let fits = home < 1 << HOME_BITS && number < 1 << NUMBER_BITS;
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// Builds a table id from `number`, at or above [`FIRST_SPREAD_TABLE`]. Such an id makes the
-/// table's keys spread over the shards: all but the last 12 bits of each key are hashed, not only
-/// its leading bits. A `number` that is already that high is used as the id unchanged.
+/// Builds a table id at or above [`FIRST_SPREAD_TABLE`] from `number`. The keys of such a table are
+/// spread over the shards, because the whole key except its last 12 bits is hashed, not just its
+/// leading bits. If `number` is already in that range, it becomes the id unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -90,8 +90,8 @@ pub fn home_of(table: TableId) -> Option<u32> {
     has_home.then_some(table.0 >> NUMBER_BITS & ((1 << HOME_BITS) - 1))
 }
 
-/// Builds the id for a rewritten copy of `table` from the new table number `number`. The new id
-/// keeps the table's region and the way in which its keys are hashed to shards.
+/// Builds the id for a rewritten copy of `table`, given the copy's new table number. The copy is
+/// assigned to the same region as `table`, and its keys are hashed to shards in the same way.
 pub fn renumbered(table: TableId, number: u32) -> Option<TableId> {
     match home_of(table) {
         Some(home) => homed_table(home, number),
@@ -131,9 +131,9 @@ pub struct ShardMap {
     homes: u32,
 }
 
-/// The number of leading bits of a key's encoded columns that identify its stripe, the block of
-/// adjacent keys that is hashed to one shard. An encoded integer is one tag byte and eight bytes,
-/// so these bits include all but its lowest 12.
+/// The number of leading bits of a key's encoded columns that identify its stripe. A stripe is a
+/// block of adjacent keys that is hashed to one shard. An encoded integer is one tag byte and eight
+/// value bytes, so these bits cover all but the lowest 12 bits of an integer.
 pub const STRIPE_BITS: u32 = 60;
 
 /// The hash by which a key is assigned to a shard. It is the same for all keys of a stripe, a block
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn table_assigned_to_a_region_uses_that_regions_shard_without_moving_other_keys() {
+    fn region_shards_hold_only_the_tables_assigned_to_their_region() {
         let (plain, map) = (ShardMap::new(4), ShardMap::new(4).with_homes(3));
         assert_eq!((map.shard_count(), map.home_of_shard(ShardId(3))), (7, None));
         for home in 0..3 {

@@ -4,15 +4,14 @@
 //! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
 //! Successor ids need cluster version 3.
 
-/// A node that replaces another gets that node's id plus this number. The id of a node that
-/// replaces none is below this number.
+/// The amount that is added to a node's id to get the id of its replacement. A node that is not a
+/// replacement has an id below this number.
 const SUCCESSOR_STEP: u32 = 1_000_000;
 /// The largest node id. SQL shows node ids as `integer`, so they must fit into an `i32`.
 const LARGEST_ID: u32 = i32::MAX.cast_unsigned();
 
-/// The id under which the node first joined. A node that rejoins after losing its data adds a
-/// million to its id each time, and this function removes those additions. The node's certificate
-/// names the original id.
+/// The id under which the node first joined. Each time that a node loses its data and rejoins, its
+/// id grows by a million; this function undoes that. The node's certificate names the original id.
 pub fn original(node: u32) -> u32 {
     match node % SUCCESSOR_STEP {
         0 => node,

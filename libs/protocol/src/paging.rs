@@ -116,7 +116,7 @@ impl Page {
         Ok(Page { more, rows: bytes.freeze() })
     }
 
-    /// Decodes the rows, which share the page's buffer.
+    /// Decodes the page's rows. They refer to the page's buffer instead of copying it.
     pub fn unpack(self) -> Result<Rows, ReadError> {
         let damaged = || ReadError::Engine("a page of rows is damaged".to_owned());
         let (mut bytes, mut rows) = (self.rows, VecDeque::new());

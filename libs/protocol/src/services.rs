@@ -34,7 +34,8 @@ pub enum ServiceId {
     ResumableSnapshot = 13,
     /// Sends a shard's conflict history to its next leader in a planned leader transfer.
     Handover = 17,
-    /// Drains or undrains a node on its behalf, when that node cannot commit the change itself.
+    /// Asks another node to commit that the sender is drained or no longer drained. It is used when
+    /// the sender cannot commit the change itself.
     Drain = 19,
     /// Clock samples, for cluster time.
     Clock = 20,

@@ -45,8 +45,8 @@ pub trait RowFilter: Send + Sync {
     /// Decides whether to drop the row, keep it, or replace its value with a projection.
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>>;
 
-    /// Simple column comparisons that every row which passes the filter also passes. Unlike the
-    /// filter itself, they can be sent to another node.
+    /// Simple column comparisons that the filter implies: a row that passes the filter passes all
+    /// of them. Unlike the filter itself, they can be sent to another node.
     fn column_tests(&self) -> Vec<ColumnTest> {
         Vec::new()
     }
@@ -209,8 +209,8 @@ pub trait ReadStorage: Send + Sync {
     }
 
     /// An upper bound on the timestamp of the last applied commit that wrote to
-    /// [`crate::key::SystemIndex::LockLog`], the record of the locks that recent commits held. The
-    /// bound is updated before the watermark passes that commit.
+    /// [`crate::key::SystemIndex::LockLog`]. That index records which locks recent commits held.
+    /// The bound is updated before the watermark passes such a commit.
     fn locks_logged_at(&self) -> Timestamp {
         Timestamp::MAX
     }
@@ -233,8 +233,8 @@ pub trait ReadStorage: Send + Sync {
         false
     }
 
-    /// The oldest snapshot that is protected from garbage collection, either on this node or by
-    /// another node's report to this node.
+    /// The oldest snapshot that is protected from garbage collection. It may be pinned on this
+    /// node, or another node may have reported it.
     fn oldest_snapshot(&self) -> Option<Timestamp> {
         None
     }
@@ -257,9 +257,9 @@ pub trait ReadStorage: Send + Sync {
 
 /// Records the changed keys of a range until it is dropped.
 pub trait ChangeWatch: Send + Sync {
-    /// The keys that changed since the previous call and up to `up_to`, in key order. Storage must
-    /// have reached `up_to`. The result may include keys that changed later, which the next call
-    /// returns again. `None` if too many keys changed.
+    /// The keys that changed between the previous call and the timestamp `up_to`, in key order.
+    /// Storage must have reached `up_to`. The result may also include keys that changed after
+    /// `up_to`; the next call returns these keys again. Returns `None` if too many keys changed.
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>>;
 }
 

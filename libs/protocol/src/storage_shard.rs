@@ -40,8 +40,9 @@ impl StorageShard {
     pub const ALL: StorageShard = StorageShard { start: 0, end: SLOTS };
     pub const NONE: StorageShard = StorageShard { start: 0, end: 0 };
 
-    /// The smallest set of hash slots that a storage node needs in order to hold `key`. That is the
-    /// key's own slot, or no slot for a key of a system table, which every storage node holds.
+    /// The hash slots that a storage node must have in order to hold `key`. For a user table, this
+    /// is the one slot that the key hashes to. For a system table it is empty, because every
+    /// storage node holds those tables.
     pub fn of(key: &[u8]) -> StorageShard {
         match table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) {
             Some(table) => {

@@ -15,9 +15,9 @@ use std::time::Duration;
 /// their normal values.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// In the test mode that makes thresholds very small, each threshold still grows with the work
-/// done. It rises to the number of rows or other units handled so far divided by this constant, but
-/// not above its normal value. See [`Threshold::after`].
+/// Controls how fast a threshold grows during a long operation, in the test mode that makes
+/// thresholds very small. The threshold is at least the number of rows or other units handled so
+/// far, divided by this constant. It never exceeds its normal value. See [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
 /// Turns on the test mode in which every threshold has a very small value. It applies to the whole

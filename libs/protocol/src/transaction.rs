@@ -78,9 +78,10 @@ pub struct RangeCheck {
 pub struct Gap {
     /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
-    /// The key range in which other transactions must not add index entries. It starts at the
-    /// lowest key that a conflicting entry could have (`floor`), or at the indexed values of the
-    /// nearest existing entry, because that entry already rules out conflicts below itself.
+    /// The key range in which other transactions must not add index entries. It starts at `floor`,
+    /// the lowest key that a conflicting entry could have. It may instead start at the indexed
+    /// values of the nearest existing entry, because that entry already rules out conflicts below
+    /// itself.
     pub range: RangeCheck,
 }
 

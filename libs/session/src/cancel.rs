@@ -13,14 +13,15 @@ use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
 /// The number of ranges into which the sessions' process ids are divided; each node uses one range.
-/// No more ranges fit into a positive `i32` if the ids above them are left for background workers.
+/// This is the most that fit into a positive `i32` while leaving the highest ids for background
+/// workers.
 const PROCESS_ID_RANGES: u32 = 2_146;
 
 /// The range of process ids that a node gives to its client sessions. For example, node 3 uses
 /// 3,000,000 to 3,999,999.
 pub fn process_ids(node: u32) -> Range<i32> {
-    // A node that rejoined under a new id after losing its data reuses the process id range of its
-    // original id, which no other node has.
+    // A node that has lost its data rejoins under a new node id. It keeps the process id range of
+    // its original node id, because no other node uses that range.
     let node = protocol::node_id::original(node);
     let range = (node.saturating_sub(1) % PROCESS_ID_RANGES + 1).cast_signed();
     range * PROCESS_IDS_PER_NODE..(range + 1) * PROCESS_IDS_PER_NODE
@@ -78,8 +79,8 @@ impl SessionHandle {
         &self.key
     }
 
-    /// The set that keeps the session's anonymous record types (`functions::record_shapes`) alive,
-    /// also while the session moves between the query processors of one process.
+    /// The set that keeps the session's anonymous record types (`functions::record_shapes`) alive.
+    /// It does so even while the session moves between the query processors of one process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }

@@ -63,7 +63,8 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Appends the record that `encode` adds to the end of the write buffer.
+    /// Appends one record. `encode` must write the record's bytes to the end of the buffer that it
+    /// is given.
     #[inline]
     pub fn append_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
         self.buffer.extend_from_slice(&[0; LENGTH_BYTES]);
@@ -152,7 +153,8 @@ impl RunReader {
     }
 
     /// Discards the current record, and reads from the file until the buffer holds at least
-    /// `wanted` bytes. Fewer than `wanted` bytes must be buffered after the current record.
+    /// `wanted` bytes. Call it only if fewer than `wanted` bytes are buffered after the current
+    /// record.
     fn refill(&mut self, wanted: usize) -> SqlResult<()> {
         self.buffer.drain(..self.record.end);
         self.record = 0..0;

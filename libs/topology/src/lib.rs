@@ -30,8 +30,8 @@ pub struct Topology {
     pub node_id: u32,
     /// The answering node's own cluster, and its latest information about the others.
     pub clusters: Vec<Cluster>,
-    /// If the data directory of the node that produced this document was restored or cloned from an
-    /// archive: the cluster that wrote that archive.
+    /// The cluster from whose archive the answering node's data directory was restored or cloned,
+    /// if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }

@@ -157,9 +157,9 @@ impl DecommissionedNodes {
         self.known.write().insert(node);
     }
 
-    /// Whether all known node ids that share this node's certificate are decommissioned. A node
-    /// that replaces another gets a new id but keeps the certificate, so without this check a
-    /// removed node could connect again by claiming such an id.
+    /// Whether `node`'s certificate belongs only to decommissioned nodes, among the nodes that are
+    /// known here. A replacement node gets a new id but keeps the old node's certificate. Without
+    /// this check, a removed node could connect again by claiming to be its own replacement.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
         let (removed, known) = (self.nodes.read(), self.known.read());

@@ -328,9 +328,9 @@ async fn receive_hello(
         let reason = format!("node {} was taken out of the cluster", hello.from);
         reply = HelloReply::Rejected { code: RejectCode::Decommissioned, reason };
     }
-    // Reject with the code `Certificate`, because `Decommissioned` would make the connecting node
-    // shut down. It may be a valid replacement of the removed node, which shares that node's
-    // certificate and is not known here yet.
+    // Reject with the code `Certificate` rather than `Decommissioned`, which would make the
+    // connecting node shut down. The connecting node may be a valid replacement that this node does
+    // not know yet: a replacement uses the certificate of the node that it replaces.
     if matches!(reply, HelloReply::Accepted { .. })
         && !hello.is_from_non_member()
         && config.decommissioned.covers_certificate_of(hello.from)

@@ -24,8 +24,8 @@ fn summary(record: &Record) -> Summary {
     }
 }
 
-/// The new global id (the id that a primary shares with its standbys) of a cluster that has left
-/// its primary and become independent.
+/// The global id that a removed standby takes when it becomes an independent primary. A global id
+/// is the id that a primary shares with its standbys.
 fn independent_id(cluster: &Cluster) -> Uuid {
     Uuid::from_u128(1_000 + cluster.id().as_u128())
 }
@@ -51,8 +51,9 @@ impl World {
             && !own.directory.is_removed(sender.id())
     }
 
-    /// Makes a standby that was removed and then promoted independent of its former primary, by
-    /// giving it a new global id (the id that a primary shares with its standbys).
+    /// Makes a cluster independent of its former primary, after the cluster was removed as a
+    /// standby and then promoted. The cluster gets a new global id (the id that a primary shares
+    /// with its standbys).
     pub(super) fn leave(own: &mut Cluster) {
         let directory = Directory::new(independent_id(own)).for_new_primary(own.state.timeline());
         own.store(own.record().with_directory(directory));
@@ -88,7 +89,7 @@ impl World {
         let received = if is_refused { None } else { receive(&asked, &request, check).ok()? };
         let mut answered = received.unwrap_or_else(|| asked.clone());
         if answered.state.is_writable() {
-            // A primary also lists itself among the member clusters that it records (`directory`).
+            // A primary's list of member clusters (`directory`) includes the primary itself.
             let listed = answered.directory.observe(&summary(&answered), answered.state.timeline());
             answered.directory = listed.ok()?.unwrap_or(answered.directory);
         }

@@ -111,8 +111,8 @@ struct Consumer {
     is_standby: bool,
     at: Checkpoint,
     writes: Vec<TransactionId>,
-    /// Whether the data directory of the source cluster has been rolled back or wiped since this
-    /// reader of its commit stream copied its rows.
+    /// Whether the source cluster's data directory was rolled back or wiped after this consumer (a
+    /// standby or an archive) had copied the source's rows.
     may_have_diverged: bool,
 }
 
@@ -205,8 +205,9 @@ impl Run {
         self.consumers.iter_mut().for_each(|consumer| consumer.may_have_diverged = true);
     }
 
-    /// Picks a random reader of the commit stream (a standby or the archive). It asks a node of the
-    /// source cluster whether it may continue streaming from its position, and acts on the answer.
+    /// Picks a random consumer of the commit stream, either a standby or the archive. The consumer
+    /// asks a node of the source cluster whether it may continue streaming from its position, and
+    /// acts on the answer.
     fn consume(&mut self, judge: Judge, journal: usize, now: Timestamp) -> Result<(), String> {
         let Run { random, source, lagging, .. } = self;
         let consumer = &mut self.consumers[random.random_range(0..3)];
@@ -268,7 +269,7 @@ fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, S
 }
 
 #[test]
-fn standby_or_archive_continues_after_source_rollback_only_if_not_diverged() {
+fn diverged_standby_or_archive_cannot_resume_streaming_after_source_rollback() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let run = |seed| {
             simulate(seed, version, judge).unwrap_or_else(|violation| {

@@ -14,8 +14,8 @@ use crate::batch::changes_of;
 use crate::state::{Export, Step};
 use crate::timeline::{Checkpoint, TimelineId};
 
-/// The step by which the model's clock advances when data directories can be rolled back. Each
-/// rollback shifts the clock by a small offset, and the step is larger than all these offsets.
+/// The size of one step of the model's clock, in runs that can roll back data directories. Each
+/// rollback shifts the clock by a small offset, and this step is larger than any such offset.
 const COARSE_STEP: u64 = 64;
 
 /// How many more actions of each kind the simulated operators and clients may take.
@@ -39,11 +39,13 @@ pub enum Action {
     /// The cluster receives a message in which another cluster announced its state. The fields are
     /// the sender, and the message's index among that sender's announcements.
     Receive(usize, usize),
-    /// A standby receives the primary's next write, its commit that stops writes for a switchover,
-    /// or a snapshot. The standby keeps it in memory without applying it yet.
+    /// A standby receives one thing from the primary: the next write, the commit that stops writes
+    /// for a switchover, or a snapshot. The standby keeps what it received in memory, and does not
+    /// apply it yet.
     Fetch,
-    /// The cluster commits what its `Fetch` action received (a batch of writes or a snapshot). A
-    /// former primary instead exports the writes that it lost in a failover.
+    /// The cluster commits the batch of writes or the snapshot that it received in its `Fetch`
+    /// action. If the cluster is a former primary, this action instead exports the writes that it
+    /// lost in a failover.
     Commit,
     TakeOver,
     /// A standby crashes, and loses the batch or snapshot that it had fetched but not committed.
@@ -174,8 +176,8 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // A simulation may replace data directories only a limited number of times. Wipe one
-            // only as the last of these replacements, so that the earlier ones still have data to
+            // Allow a wipe only when exactly one replacement of a data directory is left in the
+            // simulation's budget. The earlier replacements are then rollbacks, which need data to
             // roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
@@ -247,8 +249,9 @@ impl World {
         world
     }
 
-    /// Finds the cluster that is the primary of `timeline`, if it accepts requests from the cluster
-    /// `own`. In the cases in which this returns `None`, a real standby would report an error.
+    /// Finds the primary that writes the history `timeline`. Returns `None` if there is no such
+    /// cluster, or if the cluster `own` cannot exchange messages with it. A real standby would
+    /// report an error in those cases.
     fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
         let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
         let source = &*self.clusters[at];
@@ -452,8 +455,8 @@ impl World {
                 return Err("the clusters have not converged".to_owned());
             }
             // Check that every acknowledged write was either kept or exported as lost. Skip the
-            // check if concurrent failovers created competing primaries, because only a primary
-            // that a failover replaced exports its lost writes.
+            // check if concurrent failovers created competing primaries. A primary exports its lost
+            // writes only when a failover has replaced it.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();
                 all.sort_unstable();

@@ -23,16 +23,16 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// interval, so that the primary can trim its journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
-/// If a standby still needs commits that a former primary made, it waits this long for that former
-/// primary. After that it copies all rows from the current primary.
+/// How long a standby waits for a former primary from which it still needs commits. After this
+/// time, the standby copies all rows from the current primary instead.
 const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 
 /// The standby's failures to follow the primary since it last made progress.
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
-    /// How many times in a row the primary has answered that the journal entries that this standby
-    /// needs were trimmed. Each retry starts with a different node of the primary.
+    /// How many times in a row the primary has answered that it no longer has the journal entries
+    /// that this standby needs. Each retry starts with a different node of the primary cluster.
     trimmed: usize,
 }
 
@@ -83,9 +83,10 @@ impl Replication {
         let Err(error) = self.apply_stream(from, until, round, failures).await else {
             return Ok(());
         };
-        // If this standby is known to have diverged from the primary, keep reporting that error. A
-        // primary with trimmed journals can no longer detect the divergence, and copying its rows
-        // again would discard the commits that only this standby has.
+        // If this standby is known to have diverged from the primary, keep reporting that error.
+        // Once the primary's journals are trimmed, the primary can no longer detect the divergence.
+        // The standby must not then copy the primary's rows again, because that would discard the
+        // commits that only the standby has.
         let error = match error {
             Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
                 Error::Diverged
@@ -116,9 +117,9 @@ impl Replication {
         round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        // Become the primary now if this standby has already applied the commit by which the
-        // primary stopped writes for the switchover. The node that applied that commit may have
-        // crashed before it made this cluster the primary.
+        // Take over as the primary now if this standby has already applied the commit with which
+        // the primary stopped writes for the switchover. This covers a crash of the node that
+        // applied that commit, before it could complete the takeover.
         self.take_over_if_marked().await?;
         let source = stored.timeline.primary;
         let subscription =
@@ -177,9 +178,10 @@ impl Replication {
         }
     }
 
-    /// Commits `changes`, and in the same transaction moves the standby's stored position (its
-    /// checkpoint) from `from` to `to`. Returns `false` if the position is not `to` afterwards,
-    /// because it has advanced into the next primary's history or another node has moved it.
+    /// Commits `changes`. The same transaction moves the standby's stored position (its checkpoint)
+    /// from `from` to `to`. Returns `false` if the position is not `to` afterwards. That happens if
+    /// the position has moved on into the next primary's history, or if another node has changed
+    /// it.
     async fn commit_batch(
         &self,
         changes: &Changes,

@@ -414,9 +414,9 @@ impl Run<'_> {
     }
 }
 
-/// Builds the notes that are appended to the report of a failover. They say whether another standby
-/// was a better candidate, whether the old primary is reachable, or whether an operator had removed
-/// this cluster as a standby.
+/// Builds the notes that are appended to the report of a failover. A note is added if another
+/// standby had more commits, if the old primary was reachable, or if an operator had removed this
+/// standby.
 fn failover_notes(
     record: &Record,
     replies: &[(Uuid, Result<Summary>)],

@@ -30,8 +30,8 @@ use crate::wire::{self, Description, Exchanged, Header, Request};
 /// is older than this.
 const SILENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// A cluster periodically exchanges status summaries with another cluster. One in this many
-/// exchanges also asks for that cluster's summaries of all other clusters.
+/// Two clusters exchange status summaries periodically. Every `RELAY_EVERY`th request also asks the
+/// receiver to relay the summaries that it has of the other clusters.
 const RELAY_EVERY: u32 = 3;
 
 pub(super) struct PeerService(pub Arc<Replication>);
@@ -68,23 +68,24 @@ impl Service for PeerService {
     }
 }
 
-/// Updates this cluster's replication state `record` with the status summary of another cluster.
-/// Returns the new state; `None` if nothing changes. `check` is as for [`State::receive`].
+/// Computes this cluster's new replication state from the current one (`record`) and another
+/// cluster's status summary (`peer`). Returns `None` if nothing changes. `check` is passed on to
+/// [`State::receive`].
 pub fn receive(
     record: &Record,
     peer: &Summary,
     check: Option<ForkCheck>,
 ) -> Result<Option<Record>> {
     // Reject a message from a cluster that an operator has removed, unless the sender is this
-    // cluster's primary. A removed standby can be the primary if it was promoted and this cluster
+    // cluster's primary. That case arises if a removed standby was promoted, and this cluster
     // followed it before learning of the removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // Add the peer to the list of member clusters before handling its switchover request, which
-    // stops writes. A peer that knows of a later primary need not be in the list, because this
-    // cluster follows that primary in any case.
+    // Add the peer to the list of member clusters before handling its switchover request, because
+    // that request stops writes. Skip this if the peer knows of a later primary: this cluster then
+    // follows that primary in any case.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -232,9 +233,9 @@ impl Replication {
         }
         checked?;
         self.become_global().await?;
-        // Add this cluster to the list of member clusters before replying. Otherwise the first
-        // standby would store a list without the primary's addresses, and would not know them after
-        // a restart.
+        // Add this cluster to its own list of member clusters before replying. Otherwise the first
+        // standby would store a list that lacks the primary's addresses, and could not find the
+        // primary after a restart.
         let is_unlisted =
             |record: &Arc<Record>| !record.directory.members().contains_key(&self.cluster_id());
         if let Some(record) = self.record().filter(is_unlisted) {
@@ -271,10 +272,10 @@ impl Replication {
                 None => None,
             };
             self.update(Changes::NONE, |record, _| {
-                // `check` says whether this cluster's journals contain `fork`, the position at
-                // which the peer took over. `fork` was computed from the cached replication state.
-                // If the current state yields another position, ignore `check`; the next exchange
-                // checks that position.
+                // Use `check` only if it is still valid. It says whether this cluster's journals
+                // contain `fork`, the position at which the peer took over. But `fork` was computed
+                // from cached state, and the current state may give a different position. The next
+                // exchange then checks the new position.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })

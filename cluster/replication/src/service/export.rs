@@ -1,5 +1,5 @@
-//! Exports the transactions that a former primary lost in a failover to files, before its rows are
-//! overwritten with the new primary's.
+//! Writes to files the transactions that a former primary lost in a failover. This happens before
+//! its rows are overwritten with those of the new primary.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -16,8 +16,9 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Renders the commits that a former primary lost in a failover as JSON and SQL. It is given all of
-/// them twice, each time in commit order.
+/// Converts lost commits to JSON and SQL. Lost commits are those that a former primary made and the
+/// new primary lacks after a failover. The implementation receives all of them twice, each time in
+/// commit order.
 pub trait LostCommits {
     /// Called once for each lost commit in a first pass over all of them, before any output is
     /// written.

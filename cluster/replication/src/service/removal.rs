@@ -35,11 +35,12 @@ pub fn after_removal(
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // This cluster became the primary before it learned that it had been removed. It starts a
-        // separate global database (a new global id) only if all other clusters have reported the
-        // removal. A cluster that has not reported it may already follow this one, and will then
-        // make the old primary stop writing. If this cluster failed over during its own switchover,
-        // it is itself the old primary, so no report from the old primary is needed.
+        // This cluster was promoted before it learned that an operator had removed it as a standby.
+        // It becomes independent, under a new global id, only if every other cluster has reported
+        // the removal. A cluster that has not reported it may already be following this cluster,
+        // and would then make the old primary stop writing. The old primary must be among the
+        // reporters, unless it is this cluster itself. That is so if this cluster failed over
+        // during its own switchover.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn standby_stores_its_removal_once_and_ignores_one_reported_by_a_former_primary() {
+    fn standby_records_its_removal_unless_the_report_is_from_a_former_primary() {
         let record = standby(Uuid::from_u128(2));
         for informant in [PRIMARY, OTHER] {
             let removed = removed_by(&record, informant).expect("it is stored");

@@ -183,8 +183,8 @@ impl Replication {
         }
     }
 
-    /// Waits until the other nodes that are up have seen the same primary and the same role of this
-    /// cluster as this node, or until `limit` has passed.
+    /// Waits until every other running node agrees with this node on which cluster is the primary
+    /// and on this cluster's role. Gives up after `limit`.
     pub(super) async fn until_nodes_see_role(&self, limit: Duration) {
         let agree = || {
             let (own, now, memory) = (self.presence().seen, self.uptime(), self.memory.lock());

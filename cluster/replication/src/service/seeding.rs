@@ -53,8 +53,8 @@ fn hash(rows: &Rows) -> u128 {
     hasher.digest128()
 }
 
-/// Reads the rows of a key range that are replicated to standbys, as of timestamp `tau`, one page
-/// at a time.
+/// Reads the rows in a key range as of timestamp `tau`, one page at a time. It reads only rows that
+/// are replicated to standbys.
 struct Pages {
     storage: Arc<dyn ReadStorage>,
     tau: Timestamp,
@@ -277,8 +277,9 @@ impl Replication {
         let record = self.record().ok_or_else(superseded)?;
         let timeline =
             record.state.history().last().filter(|timeline| timeline.id.primary == owner);
-        // The archive must end after the current primary took over. That always holds for the first
-        // primary, whose history includes everything that it wrote before it had standbys.
+        // The archive is usable only if it ends after the current primary took over. The first
+        // primary needs no such check, because its history also includes everything that it wrote
+        // before it had standbys.
         let continues =
             |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
                 timeline.fork.is_none() || tip.watermark >= timeline.start.watermark

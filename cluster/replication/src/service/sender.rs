@@ -24,8 +24,8 @@ use crate::wire::{self, Inbox, Message, Subscription};
 /// otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-/// For this long after it has sent a commit, the primary reads its journals for a standby at the
-/// shorter `BUSY_INTERVAL`.
+/// After the primary has sent a commit to a standby, it polls its journals more often (every
+/// `BUSY_INTERVAL`) for this long.
 const BUSY_FOR: Duration = Duration::from_millis(300);
 /// How long the primary waits for the standby's next message, and for the standby to close the
 /// stream after the last message.
@@ -71,17 +71,17 @@ impl Replication {
         self.check_on_history(position, last_write).await
     }
 
-    /// Checks whether this cluster's journals still lead through `fork`, the position at which a
-    /// standby took over in a switchover. They may not if this cluster's data directory was rolled
-    /// back.
+    /// Checks whether this cluster's journals still contain `fork`, the position at which a standby
+    /// took over in a switchover. The position may be missing if this cluster's data directory was
+    /// rolled back.
     pub(super) async fn check_fork(&self, fork: &Checkpoint) -> Result<ForkCheck> {
         match self.check_on_history(&fork.position, fork.last_write).await {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
-            // The journals are trimmed, so use the replication state instead. In a switchover, the
-            // primary's last change of that state is the commit that stopped writes. If the standby
-            // took over at another commit, this cluster was rolled back and may have commits that
-            // the new primary lacks.
+            // The journals are trimmed, so check the stored replication state instead. During a
+            // switchover, the commit that last changed that state is the one that stopped writes.
+            // The standby should have taken over at that commit. If it did not, this cluster's data
+            // directory was rolled back, and may have commits that the new primary lacks.
             Err(Error::Trimmed) => match self.store.state_written_at()? {
                 Some(marker_at) if fork.ends_at(marker_at) => Ok(ForkCheck::Trimmed),
                 Some(_) | None => Ok(ForkCheck::Diverged),
@@ -90,10 +90,10 @@ impl Replication {
         }
     }
 
-    /// Fails unless a standby's stream `position` belongs to the history in this cluster's
-    /// journals, that is, unless the standby has not diverged. `last_write` is the timestamp of the
-    /// last write that the standby has applied. It is at or after the snapshot from which the
-    /// standby copied its rows.
+    /// Fails if a standby has diverged, that is, if its stream `position` is not part of the
+    /// history in this cluster's journals. `last_write` is the timestamp of the last write that the
+    /// standby has applied. It is never earlier than the snapshot from which the standby copied its
+    /// rows.
     async fn check_on_history(
         &self,
         position: &StreamPosition,
@@ -111,9 +111,10 @@ impl Replication {
         self.store.present().await?;
         let mut verdict = judge().await?;
         if verdict == Verdict::Behind {
-            // Make an empty commit to tell whether this node only lags or the whole cluster was
-            // rolled back. If the standby's `position` belongs to this cluster's history, the new
-            // commit comes after it, both by timestamp and in its journal.
+            // Make an empty commit, to find out whether this node merely lags or the whole
+            // cluster's data was rolled back. If the standby's `position` is part of this cluster's
+            // history, the new commit must come after it, both in timestamp order and in journal
+            // order.
             let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
             verdict = match touched.commit {
                 Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,
@@ -153,8 +154,8 @@ impl Replication {
             self.check_header(header)?;
             wire::check_versions(self.active_version(), header.supported_version)?;
             self.store.reach(self.now()).await?;
-            // A standby's position from before cluster version 3 lacks the timestamp of each
-            // journal's last commit, so add those timestamps.
+            // Add the timestamp of each journal's last commit to the standby's position. A position
+            // from before cluster version 3 lacks these timestamps.
             if self.store.lacks_heads(&cursor.1.end().position) {
                 let end = cursor.1.end().clone();
                 let position = self.store.with_heads(end.position.clone()).await?;

@@ -1,5 +1,5 @@
-//! Advances all sequences as part of the commit that performs a failover, so that they skip the
-//! values that the old primary's lost transactions may have used.
+//! Advances all sequences in the commit that performs a failover. The sequences then skip the
+//! values that the old primary may have handed to transactions that were lost.
 
 use protocol::Timestamp;
 use protocol::transaction::Write;

@@ -76,8 +76,8 @@ impl std::fmt::Display for Status {
 }
 
 impl Replication {
-    /// The timestamp up to which this standby has applied every commit of the primary in whose
-    /// history its stored position lies.
+    /// The timestamp up to which this standby has applied all commits. It refers to one primary's
+    /// history: the history that contains the standby's stored position.
     pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
         let stored = state.checkpoint()?;
         let progress = self
@@ -141,9 +141,10 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // Report this cluster's removal only once it is stored durably, not while it is merely
-            // an error in memory. An operator who sees the removal and then fails over can thus
-            // rely on the cluster starting a separate global database, with a new global id.
+            // Hide the `Removed` error while it exists only in memory, so that the status reports
+            // this cluster's removal only once it is durable. An operator who sees the removal and
+            // then fails over can then be sure that the cluster starts a separate global database,
+            // with a new global id.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());

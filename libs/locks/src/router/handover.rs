@@ -30,8 +30,8 @@ pub struct Departing {
 }
 
 impl Departing {
-    /// Returns the locks of the sessions with these process ids, among those that were copied to
-    /// the next leader.
+    /// Selects, from the locks that were copied to the next leader, those of the sessions in
+    /// `process_ids`.
     pub fn locks_of(&self, process_ids: Range<i32>) -> CopiedLocks {
         let mut owners = self.owners.clone();
         owners.retain(|owner, _| process_ids.contains(&owner.process_id));
@@ -39,8 +39,8 @@ impl Departing {
     }
 }
 
-/// The locks and queued requests of some sessions, which a leader transfer has copied to the
-/// shard's next leader.
+/// The row locks and queued lock requests of selected sessions. A leader transfer has copied them
+/// to the shard's next leader.
 pub struct CopiedLocks {
     router: Arc<NodeRouter>,
     to: u32,

@@ -144,7 +144,7 @@ async fn leader_transfer_forwards_lock_releases_and_delays_lock_requests() {
 }
 
 #[tokio::test]
-async fn failed_leader_transfer_keeps_locks_and_reelected_leader_grants_again() {
+async fn leader_serves_row_locks_again_after_failed_transfer_or_reelection() {
     let cluster = Cluster::start();
     let [holder, other] = [1, 2].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -156,7 +156,7 @@ async fn failed_leader_transfer_keeps_locks_and_reelected_leader_grants_again() 
 }
 
 #[tokio::test]
-async fn releasing_locks_copied_to_next_leader_affects_only_the_chosen_sessions() {
+async fn locks_copied_in_a_leader_transfer_can_be_released_for_selected_sessions() {
     let cluster = Cluster::start();
     let [holder, waiter, other, next] = [1, 2, 3, 4].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;

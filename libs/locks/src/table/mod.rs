@@ -215,8 +215,8 @@ impl LockTable {
         if was_waiting.is_some() {
             self.leave_queue(claim.owner, &key);
         } else if lock.waiter(claim.owner).is_some() {
-            // The session also has another request queued for this key. Now that it holds a lock on
-            // the key, it need not wait behind other waiters, so its queued request may be granted.
+            // The session has another request queued for this key. A session that holds a lock on a
+            // key need not wait behind other waiters, so that request may now be granted.
             self.grant_waiters(key);
         }
     }

@@ -21,7 +21,7 @@ fn ask(table: &mut LockTable, process_id: i32, mode: Mode, keys: &str, wait: Wai
 }
 
 #[test]
-fn released_lock_goes_to_first_waiter_with_the_holders_commit_timestamp() {
+fn first_waiter_gets_a_released_lock_and_learns_the_holders_commit_timestamp() {
     let mut table = LockTable::new(1 << 20);
     assert_eq!(ask(&mut table, 1, Mode::Update, "b", Wait::No), Status::Granted);
     let batch = request(2, 1, Mode::Update, "abc", Wait::Queue);

@@ -58,8 +58,9 @@ system_tables! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum SystemIndex {
-    /// The outcome of each transaction id that `pg_current_xact_id()` returned. This is separate
-    /// from the primary index of the outcome table, in which storage itself lists the commits.
+    /// Stores the outcome of each transaction whose id `pg_current_xact_id()` has returned. These
+    /// records are separate from the outcome table's primary index, in which storage itself lists
+    /// the commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
     /// Each table's counter for new index numbers. Nodes of the first release never read this
     /// index.
@@ -71,13 +72,13 @@ pub enum SystemIndex {
     /// The leases of table locks, per database. Nodes of the first release never read this index.
     TableLockLeases = index_of(LOCK_TABLE, 100),
     /// The lock log, which records the locks that recently committed transactions held. A commit
-    /// writes to a key that consists only of this index's prefix, and storage appends the commit
-    /// timestamp and the transaction id to that key. The row is garbage collected together with the
-    /// row versions of that timestamp.
+    /// writes its record under the bare prefix of this index. Storage completes the key by
+    /// appending the commit timestamp and the transaction id. The record is garbage collected
+    /// together with the row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// Has one key for each key prefix under which a bulk load has written rows. The transaction
-    /// that loaded the rows locks this key, and so does the cleanup job that would delete them, so
-    /// only one of the two can commit.
+    /// Has one key for each key prefix under which a bulk load has written rows. Both the loading
+    /// transaction and the cleanup job that would delete the rows lock this key, so only one of the
+    /// two can commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
@@ -87,11 +88,12 @@ pub enum SystemIndex {
     /// Marks the tables that a commit truncates, for the export of commits that were lost in a
     /// failover.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Records when a bulk load committed its first batch of rows, which happens before its own
-    /// COMMIT. The export of commits that were lost in a failover needs this time.
+    /// Records when a bulk load committed its first batch of rows; such batches are committed
+    /// before the client sends COMMIT. A former primary needs this time to export the commits that
+    /// it lost in a failover.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
-    /// The state of the cluster's nodes and journals as of the last time that changes were recorded
-    /// in the event log.
+    /// The state of the cluster's nodes and journals at the time when the event log was last
+    /// updated.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
     /// The writes of a large transaction, staged in blocks. Sharding ignores the high byte of an
     /// index number, so this index and `StagedDecisions` are on the same shard as the table's

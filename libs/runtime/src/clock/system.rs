@@ -20,8 +20,9 @@ const CATCH_UP_DIVISOR: u64 = 1_024;
 /// The clock's offset from the hardware counter (`SystemClock::anchor`) is updated only in steps of
 /// at least this size, so that most clock readings need not write to it.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// If two clock readings are closer together than this, the second skips the check for a suspend of
-/// the machine. Suspending and resuming always advances the raw hardware counter by more than this.
+/// The check whether the machine was suspended is skipped if less than this time has passed since
+/// the previous check. That is safe, because suspending and resuming always advances the raw
+/// hardware counter by more than this.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// A clock's serialized state. Another process on this machine uses it to keep the same time.

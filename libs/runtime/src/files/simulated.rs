@@ -157,8 +157,8 @@ impl Inode {
         self.current = self.durable.clone();
     }
 
-    /// Simulates a torn write: applies a random subset of the write's sectors, and of some of these
-    /// only the first bytes.
+    /// Simulates a torn write. Only a random subset of the sectors is written, and some of those
+    /// sectors are written only in part.
     fn tear(&mut self, offset: usize, bytes: &[u8], random: &mut StdRng) {
         let keep = random.random_range(0.05..0.95);
         let mut start = 0;
