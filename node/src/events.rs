@@ -45,8 +45,8 @@ struct Recorder {
     member: Arc<Member>,
     replication: Arc<Replication>,
     commits: Gate,
-    /// The observations of the cluster's state that have not been committed as events yet, with
-    /// their times, oldest first.
+    /// A queue of observations of the cluster's state, oldest first, each with its time. They wait
+    /// here until they are committed as events.
     pending: Mutex<VecDeque<(i64, Observation)>>,
     observed: tokio::sync::Notify,
 }
@@ -106,8 +106,8 @@ impl Recorder {
         let mut last_time = 0;
         loop {
             changes.borrow_and_update();
-            // Every node tracks how long its peers have been unresponsive, not only the leader that
-            // records events. A new leader then need not restart those timers.
+            // Only the leader records events, but every node tracks how long its peers have been
+            // unresponsive. So a new leader need not restart those timers.
             let nodes = self.member.membership().all().into_iter();
             let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
             match self.term() {
@@ -243,8 +243,8 @@ impl Recorder {
         Ok(())
     }
 
-    /// Periodically deletes expired events from `sys.events`. Each of its event logs is skipped if
-    /// it has not grown since the last time, so that an idle cluster commits nothing.
+    /// Periodically deletes expired events from `sys.events`. An event log that has not grown since
+    /// the previous round is skipped, so that an idle cluster commits nothing.
     async fn expire_events(&self) {
         let storage = self.member.storage();
         let mut newest_keys = [None, None];

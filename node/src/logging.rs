@@ -6,8 +6,8 @@ use tracing_subscriber::EnvFilter;
 
 /// Starts logging to standard error. `QUORATE_LOG` chooses levels, as in `info,journal=debug`.
 pub fn start(level: &str) {
-    // Suppress openraft's warnings, which it logs for every heartbeat and vote request to a dead
-    // node. This node logs an unreachable peer once itself.
+    // Suppress openraft's warnings, because it logs one for every heartbeat and vote request to a
+    // dead node. The node has its own message for an unreachable peer, which it logs only once.
     let level = if level == "warn" { "warn,openraft=error" } else { level };
     // Always enable the `statements` log target. Settings such as `log_statement` decide which
     // statements are logged.

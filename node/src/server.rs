@@ -115,10 +115,11 @@ impl Server {
         }
     }
 
-    /// Returns an error if `--join` names a node of another cluster. If this node is already
-    /// serving in a multi-node cluster, it only logs a warning, and the future never completes. In
-    /// that case the node at that address has probably been wiped and has created a new cluster,
-    /// and the original cluster may still need this node's vote.
+    /// Returns an error if `--join` names a node of another cluster.
+    ///
+    /// The exception is a node that already serves in a multi-node cluster. It only logs a warning,
+    /// and the future never completes. The node that `--join` names has then probably been wiped
+    /// and has created a new cluster, while the original cluster may still need this node's vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
@@ -211,7 +212,7 @@ impl Server {
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
         // Note whether this node was already leaving the cluster. If so, its peers may reject it as
-        // a removed node before it has itself seen its removal commit.
+        // removed before it learns that its removal has committed.
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;

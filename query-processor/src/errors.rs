@@ -204,8 +204,8 @@ pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-/// The error for a transaction that had committed rows ahead to a table or index that it created,
-/// if the garbage collector has since deleted those rows.
+/// The error for a transaction whose committed-ahead rows were deleted by the garbage collector.
+/// These rows belonged to a table or index that the transaction had created.
 pub fn rows_reclaimed() -> SqlError {
     conflict()
         .detail("The rows of a new table or index were reclaimed while this node was unreachable.")

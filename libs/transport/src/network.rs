@@ -70,7 +70,7 @@ struct Inner {
     may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Why a call from a node that is not a member of the target's cluster failed.
+/// Why a call failed, for a caller that is not a member of the called node's cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinCallError {
     pub reason: String,

@@ -192,7 +192,7 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_process_plaintext_and_tls_transports_behave_alike() {
+async fn rpc_behaves_alike_in_process_over_plain_tcp_and_over_tls() {
     let process = InProcess::default();
     let echo = Arc::new(Echo::default());
     let services = Services::default();
@@ -216,7 +216,7 @@ async fn in_process_plaintext_and_tls_transports_behave_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rpc_on_a_broken_connection_fails_as_not_sent_or_outcome_unknown_then_reconnects() {
+async fn rpc_error_on_a_broken_connection_tells_whether_the_request_was_sent() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     set_addresses(&[(1, &one), (2, &two)]);
@@ -520,7 +520,7 @@ async fn decommissioned_node_is_rejected_and_notified() {
 }
 
 #[tokio::test]
-async fn rejoined_node_connects_under_its_new_id_only_with_its_own_valid_certificate() {
+async fn rejoined_node_with_a_new_id_must_present_its_original_certificate() {
     let authority = authority();
     let [(first, _a), (second, _b), (third, _c)] = [1, 2, 3].map(|node| authority.store(node));
     let (member, _) = start(config(1, Security::Tls(first))).await;

@@ -249,7 +249,8 @@ pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     let digits: String = parts.concat();
     let regular = match parts.len() {
         1 => true,
-        // One byte per group. Only `macaddr` accepts a group of one digit.
+        // Each group of hexadecimal digits is one byte. `macaddr` accepts a group with a single
+        // digit, but `macaddr8` does not.
         6 | 8 if parts.iter().all(|part| part.len() <= 2) => {
             let mut value: u64 = 0;
             for part in &parts {

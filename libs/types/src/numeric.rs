@@ -37,9 +37,9 @@ pub(crate) const MAX_WEIGHT: i32 = 32_767;
 pub(crate) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 /// The maximum scale of the result of division, roots, powers and logarithms.
 pub(crate) const MAX_DISPLAY_SCALE: i32 = 1_000;
-/// A value whose mantissa is below this bound is computed with as an `i128`. Larger values are
-/// stored as groups of four decimal digits. The bound leaves room in 128 bits for the three digits
-/// of padding that the conversion to groups may add.
+/// Arithmetic uses an `i128` for values whose mantissa is below this bound. Larger values are
+/// stored as groups of four decimal digits. Converting to groups may add three digits of padding,
+/// and the bound leaves room for them in 128 bits.
 const SMALL_LIMIT: i128 = 10_i128.pow(35);
 
 /// An exact number.
@@ -495,8 +495,8 @@ impl Numeric {
         }
     }
 
-    /// The position (as a power of 10,000) and the value of the first group of four decimal digits
-    /// of a finite number; `(0, 0)` for zero.
+    /// The first group of four decimal digits of a finite number. Returns the group's position, as
+    /// a power of 10,000, and its value; `(0, 0)` for zero.
     fn leading_group(&self) -> (i32, u128) {
         match self.form() {
             Form::Small { mantissa: 0, .. } => (0, 0),

@@ -198,7 +198,7 @@ impl Range {
         !self.is_empty && !other.is_empty && other.lower_to_upper(self).is_gt()
     }
 
-    /// `&<`: does not extend to the right of the other.
+    /// The range operator `&<`: whether this range does not extend to the right of `other`.
     pub fn is_over_left(&self, other: &Range) -> bool {
         !self.is_empty && !other.is_empty && self.upper_to(other).is_le()
     }
@@ -335,7 +335,7 @@ impl Multirange {
         self.ranges.iter().any(|left| other.ranges.iter().any(|right| left.overlaps(right)))
     }
 
-    /// `-|-`: touches and does not overlap.
+    /// The operator `-|-`: whether the two multiranges touch without overlapping.
     pub fn is_adjacent(&self, other: &Multirange) -> bool {
         let (Some(first), Some(last)) = (self.ranges.first(), self.ranges.last()) else {
             return false;

@@ -28,9 +28,8 @@ const HIGH: [u8; 6] = [0xFF; 6];
 /// When the current map is full, it becomes the previous one.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The maximum number of `ctid` values per transaction that are remembered as having been evicted
-/// from the `ctid` cache. Beyond this number, finding the row of a newly sent `ctid` needs a table
-/// scan.
+/// The cache of `ctid` values remembers which values it has evicted, up to this many per
+/// transaction. Beyond that, finding the row of a newly sent `ctid` needs a table scan.
 const MAXIMUM_EVICTED: usize = 2 << 20;
 
 /// Maps the `ctid` values sent to one session back to their row keys. A `ctid` value, called a
@@ -144,8 +143,8 @@ fn literal_position(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(rest.try_into().ok()?))
 }
 
-/// If `value` is a `tid` that a client sent, and is in the range of `(block,offset)` values that
-/// can stand for a row, returns it as a 48-bit number.
+/// Returns `value` as a 48-bit `(block,offset)` number, if it is a `tid` that a client sent. `None`
+/// also if the number is outside the range that can identify a row.
 pub fn unresolved(value: &Datum) -> Option<u64> {
     let Datum::Bytea(value) = value else { return None };
     literal_position(value).filter(|position| HANDLE_BLOCKS.contains(&(position >> 16)))

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn node_listens_on_all_interfaces_only_if_its_own_host_name_resolves_to_loopback() {
+    fn node_listens_on_all_interfaces_if_its_host_name_resolves_to_loopback() {
         for (name, resolved, expected) in [
             (Some("alias"), "127.0.1.1:9", "0.0.0.0:9"),
             (Some("DB1.example.com"), "127.0.0.1:9", "0.0.0.0:9"),

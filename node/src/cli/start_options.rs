@@ -287,7 +287,8 @@ pub fn region(text: &str) -> Result<String, String> {
     }
 }
 
-/// Rejects duplicate home regions, and more than the key format can address.
+/// Checks the list of home regions. Fails if it has duplicates, or more regions than the key format
+/// can address.
 pub fn validate_home_regions(regions: &[String]) -> Result<Vec<String>, Exit> {
     let most = 1 << protocol::key::HOME_BITS;
     let repeated = |(at, region): (usize, &String)| regions[..at].contains(region);
@@ -317,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reach_address_override_requires_host_and_port_on_both_sides() {
+    fn reach_option_requires_a_port_in_both_addresses() {
         assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
         assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
     }

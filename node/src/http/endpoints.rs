@@ -52,9 +52,9 @@ impl Endpoints {
     }
 }
 
-/// Tracks the running `quorate endpoint` proxies. Each attaches a report about itself to its
-/// requests. This records the reports sent to the existing routes of `router`, and adds `GET
-/// /api/v1/endpoints`, which lists them.
+/// Tracks the running `quorate endpoint` proxies. Each proxy attaches a report about itself to its
+/// requests. This function makes the existing routes of `router` record those reports, and adds
+/// `GET /api/v1/endpoints`, which lists them.
 pub fn track(router: Router) -> Router {
     let endpoints = Shared::default();
     router

@@ -162,8 +162,8 @@ impl NodeStatus {
         let nodes = self.member.membership().nodes();
         let mut working = nodes.clone();
         working.retain(|one| self.is_working(one.node));
-        // A cluster's only node counts as working even if its disk is full. A full disk is then
-        // reported as a disk problem, not as lost redundancy.
+        // The node of a single-node cluster counts as working even if its disk is full. The full
+        // disk is then reported as a disk problem, not as lost redundancy.
         let working = if nodes.len() > 1 { &working } else { &nodes };
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let replicas = self.member.membership().settings().journal_replicas;

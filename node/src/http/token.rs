@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn http_bearer_tokens_are_unique_and_a_prefix_does_not_match() {
+    fn http_bearer_token_matches_only_itself() {
         let (one, other) = (generate(), generate());
         assert_eq!(one.len(), 64);
         assert!(constant_time_eq(one.as_bytes(), one.as_bytes()));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_client_write_and_abandoning_a_new_cluster_exclude_each_other() {
+    fn new_cluster_can_be_abandoned_only_before_the_first_client_write() {
         let (written, unused) = (ClientWrites::default(), ClientWrites::default());
         for writes in [&written, &unused] {
             assert!(writes.admit(), "the catalog is initialized");

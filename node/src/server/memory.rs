@@ -11,9 +11,8 @@ use crate::cli::StartOptions;
 /// left for stacks, fragmentation, and the memory that statements allocate between two checks of
 /// the limit.
 const NODE_PERCENT: u64 = 60;
-/// The default memory limit of a node exceeds the size of its caches by at least this much, so that
-/// statements have memory to work with. However, the limit is never raised above 80% of the
-/// available memory.
+/// The memory, beyond its caches, that a node's default memory limit leaves for statements. The
+/// limit is raised to leave this much, but never above 80% of the available memory.
 const WORKING_BYTES: u64 = 256 << 20;
 
 pub fn budget(options: &StartOptions) -> Budget {

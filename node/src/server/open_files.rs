@@ -67,8 +67,8 @@ impl FileBudget {
     }
 
     fn divide(files: usize, max_connections: usize, isolation: Isolation) -> FileBudget {
-        // With process isolation, a session needs three descriptors: the client's socket, a channel
-        // to its query processor, and a connection from that process back to the node.
+        // With process isolation, a session needs three file descriptors: the client's socket, a
+        // channel to its query processor, and a connection from that process back to the node.
         let per_session = if isolation == Isolation::Process { 3 } else { 1 };
         let storage_files = (files / 8).clamp(10, 900);
         let http_connections = (files / 16).min(1_024);

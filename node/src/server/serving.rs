@@ -21,8 +21,8 @@ use crate::http::{NodeStatus, Phase};
 
 /// How long a node that is being drained of its clients waits for their open transactions to end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// A draining node assumes that the `quorate endpoint` proxies have stopped sending it clients once
-/// no client has connected for this long. The proxies poll four times a second.
+/// Once no client has connected for this long, a draining node assumes that the `quorate endpoint`
+/// proxies have stopped sending it clients. The proxies poll four times a second.
 const REROUTED_AFTER: Duration = Duration::from_secs(1);
 /// The longest time that a draining node waits for `quorate endpoint` proxies to send new clients
 /// elsewhere. The wait needs a limit, because clients that connect directly may keep arriving.

@@ -114,8 +114,8 @@ pub async fn new_identity(
     })
 }
 
-/// The `--standby-of` addresses. Empty for a copied data directory, which must not replicate from
-/// the primary of its original.
+/// The `--standby-of` addresses. Empty if the data directory is a copy, because a copy must not
+/// replicate from the original directory's primary.
 fn upstream(options: &StartOptions, directory: &DataDirectory) -> Vec<String> {
     match directory.provenance {
         Provenance::Original => options.standby.addresses(),
@@ -201,9 +201,9 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Returns an error if `--standby-of` now names a cluster that is unrelated to this data directory,
-/// that is, not its primary or one of that primary's standbys. Otherwise, and in the cases that
-/// `check_upstream` skips, the future never completes.
+/// Returns an error if `--standby-of` now names an unrelated cluster: one that is neither this
+/// cluster's primary nor a standby of that primary. Otherwise the future never completes. It also
+/// never completes if `check_upstream` skips the check.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,
@@ -255,8 +255,9 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Completes with a restart request when the standby begins to copy the primary's rows again,
-/// because sessions, caches and reserved sequence values would then be stale.
+/// Waits until the standby begins to copy the primary's rows again, and then returns a request to
+/// restart the node. Without a restart, sessions, caches and reserved sequence values would be
+/// stale.
 pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     if !server.directory.identity.role.serves_sql() {
         return std::future::pending().await;

@@ -207,8 +207,8 @@ fn configure_security(
         address_overrides: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
-    // Register the nodes that a quorum recovery declared lost before any connection opens. A lost
-    // voter that returns is then rejected before it can become leader.
+    // Before any connection opens, mark as decommissioned the nodes that a quorum recovery declared
+    // lost. If a lost voter returns, it is then rejected before it can become leader.
     directory
         .identity
         .lost_nodes

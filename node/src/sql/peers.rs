@@ -19,8 +19,8 @@ use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The short request timeout for a node that failed both the last request and the last heartbeat.
-/// It keeps a dead node from slowing down every statement.
+/// The request timeout for a node that answered neither the last request nor the last heartbeat. It
+/// is short, so that a dead node does not slow down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Enables requests between the nodes that serve SQL, such as listing or cancelling sessions: sets
@@ -80,9 +80,10 @@ impl PeerNetwork for Client {
         nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()
     }
 
-    /// The node that hands out the values of the sequence with this key for the whole cluster. It
-    /// is the leader of the key's shard, because leadership moves to the nodes that write. If the
-    /// leader serves no SQL or is unreachable, it is the reachable SQL node with the lowest id.
+    /// The node that allocates the values of a sequence for the whole cluster. `key` is the
+    /// sequence's key. The leader of the key's shard is preferred, because leadership moves to the
+    /// nodes that write. If the leader serves no SQL or is unreachable, the reachable SQL node with
+    /// the lowest id is chosen.
     fn sequence_allocator(&self, key: &[u8]) -> u32 {
         let own = self.membership.node_id();
         let mut nodes = self.nodes();

@@ -25,8 +25,8 @@ pub struct DomainCheck {
     bound: HashMap<(Oid, String), Expr>,
 }
 
-/// The domain constraints that a value fails, keyed by the name under which each is reported. The
-/// entry is the kind of violation, or the error if evaluating the constraint failed.
+/// The domain constraints that a value fails. The key is the constraint's name in the report. The
+/// value is the kind of violation, or the error if the constraint could not be evaluated.
 type Failures = HashMap<String, SqlResult<ProblemKind>>;
 
 impl DomainCheck {

@@ -32,14 +32,14 @@ pub struct IndexCheck {
     reindex: String,
     first_key: Bytes,
     hasher: RandomState,
-    /// Index keys are divided into buckets. For each bucket, this is the sum of the hashes of the
-    /// entries that the rows call for, minus the sum for the entries that are stored. Zero means
-    /// that the two sets match.
+    /// One checksum per bucket of index keys. The hash of each entry that the table's rows should
+    /// have is added, and the hash of each stored entry is subtracted. Zero means that the expected
+    /// and the stored entries match.
     sums: Vec<u64>,
     is_vector: bool,
-    /// For a vector index, a cache of its sets of centroids (*generations*). It is stored with the
-    /// index's `State` at the time that the centroids were read, which shows whether it is still
-    /// current.
+    /// For a vector index, a cache of its sets of centroids (*generations*). The `State` is the one
+    /// that the index had when the centroids were read, and is used to detect that the cache is out
+    /// of date.
     generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
@@ -113,8 +113,9 @@ impl IndexCheck {
         self.is_vector && is_background_key(&entry.key)
     }
 
-    /// Treats the whole index as suspect, so that every entry is looked up individually. Normally
-    /// only the entries of buckets with a non-zero value in `sums` are.
+    /// Marks every bucket of index keys as differing from the table, so that every entry is looked
+    /// up individually. Normally an entry is looked up only if its bucket's checksum in `sums` is
+    /// not zero.
     pub fn suspect_all(&mut self) {
         self.sums.fill(1);
     }
@@ -123,7 +124,8 @@ impl IndexCheck {
         self.sums.iter().any(|sum| *sum != 0)
     }
 
-    /// Finds the missing entries of a row, and other rows with the same unique key.
+    /// Looks up the index entries that a row should have. Reports missing entries, and other rows
+    /// with the same unique key.
     pub fn look_up_entries(
         &self,
         table: &Table<'_>,
@@ -159,8 +161,8 @@ impl IndexCheck {
     }
 
     /// Looks up the row that an index entry points to, and reports the entry if it is stale or has
-    /// no row. Skips the entry if the checksum of its bucket of keys (`sums`) shows no difference
-    /// between index and table.
+    /// no row. The entry is skipped if the checksum of its bucket in `sums` is zero, which means
+    /// that the bucket matches the table.
     pub fn look_up_row(
         &self,
         table: &Table<'_>,
@@ -228,9 +230,9 @@ impl IndexCheck {
         Ok(entries)
     }
 
-    /// Whether a vector index entry has left the pending list and is stored in the list of its
-    /// nearest centroid, in any generation of centroids. Writers add entries to a *pending* list,
-    /// and a background job later moves them.
+    /// Whether the background job has moved a vector index entry to the list of its nearest
+    /// centroid, in any generation of centroids. Writers add entries to a *pending* list, from
+    /// which the job later moves them.
     fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
         let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
         let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };

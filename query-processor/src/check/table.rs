@@ -40,7 +40,8 @@ const TRANSACTION_TIME: Duration = Duration::from_millis(200);
 /// table between two of its snapshots.
 const MAXIMUM_ATTEMPTS: usize = 5;
 
-/// Checks the current version of a table. `listed` is its descriptor at the start of the check.
+/// Checks the current version of a table. `listed` is the descriptor that the table had when the
+/// check began.
 pub fn check(
     system: &SystemSession,
     listed: &Relation,

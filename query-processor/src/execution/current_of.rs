@@ -96,7 +96,7 @@ fn tables_in(item: &FromItem, found: &mut Vec<TableName>) {
     }
 }
 
-/// The query's columns without the hidden row keys.
+/// The result columns of a cursor's query, without the hidden columns that hold row keys.
 pub fn visible_columns<'a>(columns: &'a [OutputColumn], tables: &[Oid]) -> &'a [OutputColumn] {
     &columns[..columns.len().saturating_sub(tables.len())]
 }

@@ -73,8 +73,8 @@ impl GenericPlan {
         values: &[Datum],
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
-        // Return `None`, which selects the generic plan, if that plan serves all parameter values,
-        // or if some values are missing, as they may be under EXPLAIN.
+        // Use the generic plan (return `None`) if it is the plan for all parameter values. Also use
+        // it if some values are missing, which can happen under EXPLAIN.
         if self.is_final() || values.len() < self.plan.parameters.len() {
             return Ok(None);
         }

@@ -266,8 +266,8 @@ pub fn describe_key(
         return Some(errors::table_detail("the catalog", None));
     }
     let relation = catalog.relation_of_table(table);
-    // If the conflict was with a schema change, `table` is not the id under which rows are stored,
-    // but an id derived from the relation's OID. Convert it back to that OID.
+    // In a conflict with a schema change, `table` is derived from the relation's OID and is not the
+    // id under which its rows are stored. Convert it back to the OID.
     let relation =
         relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;

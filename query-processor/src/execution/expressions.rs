@@ -1,5 +1,5 @@
-//! Binds and evaluates standalone expressions: COPY defaults and filters, EXECUTE arguments and
-//! keys in error messages.
+//! Binds and evaluates standalone expressions, such as COPY defaults, COPY filters and EXECUTE
+//! arguments. Also formats keys for error messages.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use types::{Datum, Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
 
-/// Words in a date or time whose meaning depends on when they are read.
+/// Words whose meaning in a date or time literal depends on the current time.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
 /// The settings under which the literals of one plan are parsed, and whether any literal, such as
@@ -28,9 +28,8 @@ pub struct LiteralReading {
     pub may_depend_on_clock: bool,
 }
 
-/// Tracks how the literals of the statement that is being planned are parsed. Its
-/// [`LiteralReading`] has the settings to use, and records whether a literal may depend on the
-/// clock.
+/// Supplies the settings for parsing literals while a statement is planned, and records whether any
+/// literal may depend on the clock. Both are kept in its [`LiteralReading`].
 #[derive(Default)]
 pub struct LiteralReader(Mutex<LiteralReading>);
 

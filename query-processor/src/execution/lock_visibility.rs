@@ -82,9 +82,9 @@ pub fn stale_schema() -> SqlError {
     .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
 }
 
-/// Makes the transaction's next statement see what the earlier holders of its advisory locks have
-/// committed. The transaction keeps its catalog, so this returns `false` if the database's schema
-/// has changed since the snapshot. May block.
+/// Makes the transaction's next statement see the commits of the earlier holders of the
+/// transaction's advisory locks. Returns `false` if the database's schema has changed since the
+/// snapshot, because this function does not replace the transaction's catalog. May block.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -139,9 +139,12 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
         > transaction.tau_start()
 }
 
-/// Under READ COMMITTED, asks the session to load a newer catalog for a function's next statement,
-/// and returns whether it did. If an enclosing statement uses relations, the catalog is replaced
-/// only if `is_needed` is set, because that statement could not be restarted afterwards.
+/// Under READ COMMITTED, asks the session to load a newer catalog for a function's next statement.
+/// Returns whether it did.
+///
+/// An enclosing statement that uses relations cannot be restarted once the catalog has been
+/// replaced. So while there is such a statement, the catalog is replaced only if `is_needed` is
+/// set.
 pub fn follow_catalog_in_function(
     environment: &StatementEnvironment,
     is_needed: bool,
@@ -159,8 +162,8 @@ pub fn follow_catalog_in_function(
     Ok(follows)
 }
 
-/// Before a statement of a volatile function, makes the commits of the earlier holders of the
-/// transaction's advisory locks visible.
+/// Makes the next statement of a volatile function see the commits of the earlier holders of the
+/// transaction's advisory locks.
 pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.transaction.is_read_committed() {
         return follow_catalog_in_function(environment, false).map(drop);

@@ -55,8 +55,9 @@ pub struct Prepared {
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// What a statement's cached `pg_stat_statements` counters are valid for: the role, the database,
-/// and the epoch number of [`crate::statistics::usage::Usage`].
+/// The role, the database and the epoch of [`crate::statistics::usage::Usage`] under which a
+/// statement's `pg_stat_statements` counters were cached. The cached counters are valid only while
+/// all three are unchanged.
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {

@@ -50,8 +50,8 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     check_superseded(environment, statement)
 }
 
-/// Whether `role` may see the values in the stored key `key`: it must be allowed to select the
-/// key's columns in every row of the table, or of one of the table's ancestors.
+/// Whether `role` may see the values in the stored key `key`. The role must be allowed to select
+/// the key's columns in every row, either through the table or through one of its ancestors.
 pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) -> bool {
     let Some(index) = index_of_key(table, key) else { return false };
     let ancestors = catalog.with_ancestors(table.oid);
@@ -88,7 +88,7 @@ fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
     ))
 }
 
-/// Checks that `role` has the privilege for this use of a relation. `role` is checked as given,
+/// Checks that `role` has the privilege for this use of a relation. The check is for `role` itself,
 /// even if the relation is reached through another role's view.
 fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let privilege = match used.access {

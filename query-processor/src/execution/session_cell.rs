@@ -51,9 +51,9 @@ struct Inner {
     /// The cached cost parameters of the planner, with the `settings_epoch` at which they were
     /// read.
     cost_settings: Option<(u64, cost::Settings)>,
-    /// How many times a running function has replaced the session's catalog or transaction, for
-    /// example by DDL or COMMIT, and the result of the latest replacement in the current
-    /// transaction.
+    /// The first field counts how often a running function has replaced the session's catalog or
+    /// transaction, for example by DDL or COMMIT. The second is the result of the latest such
+    /// replacement in the current transaction.
     changed: (u64, Option<FunctionChange>),
 }
 
@@ -288,8 +288,8 @@ impl SessionCell {
         self.read_only_requested.store(true, Ordering::Relaxed);
     }
 
-    /// Whether `set_config` has made the transaction read-only since this method was last called,
-    /// and the transaction is still read-only.
+    /// Whether `set_config` has made the transaction read-only since the last call of this method.
+    /// False if the transaction is no longer read-only.
     pub fn take_read_only_request(&self) -> bool {
         self.read_only_requested.swap(false, Ordering::Relaxed)
             && self.with_settings(|settings| settings.is_on("transaction_read_only"))
@@ -364,9 +364,9 @@ impl SessionCell {
         self.change(|inner| inner.settings.put(name, value))
     }
 
-    /// Restores the setting `name` when a function with a SET clause returns. `mark` is the
-    /// position in the undo log at the function's start. A SET LOCAL of that setting inside the
-    /// function is undone too, but a plain SET stays in effect.
+    /// Restores the setting `name` when a function with a SET clause returns. If the function ran
+    /// SET LOCAL on that setting, the change is undone too, but a plain SET stays in effect. `mark`
+    /// is the position in the undo log at the function's start.
     pub fn restore_setting(&self, name: &str, before: Option<String>, mark: usize) {
         let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
         self.change(|inner| {

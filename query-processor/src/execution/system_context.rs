@@ -98,8 +98,8 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        // The node counts only a limited number of rows, so its estimate is too low for a large
-        // table. Use the size from ANALYZE if that is larger.
+        // The node counts only a limited number of rows, so it underestimates a large table. Use
+        // the size from ANALYZE if that is larger.
         let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
         let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
         let estimate = || self.services.node.stored_bytes(table, index);

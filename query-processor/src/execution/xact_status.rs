@@ -97,8 +97,8 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
             return Ok(Status::InProgress);
         }
-        // The unknown outcome is that of the internal commit that records the abort. Returning
-        // 08007 would wrongly suggest that the outcome of the caller's own transaction is unknown.
+        // The internal commit that records the abort has an unknown outcome. Do not return 08007,
+        // which would wrongly suggest that the outcome of the caller's own transaction is unknown.
         Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
             return Err(errors::no_fresh_snapshot());
         }

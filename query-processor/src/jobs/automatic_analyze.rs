@@ -27,7 +27,8 @@ const MINIMUM_INTERVAL_MICROSECONDS: i64 = 30_000_000;
 /// In one round, the automatic ANALYZE job checks the size of at most this many relations that have
 /// no statistics.
 const SIZE_CHECKS_PER_ROUND: usize = 100;
-/// The automatic ANALYZE job deletes the statistics of dropped relations once in this many rounds.
+/// The automatic ANALYZE job deletes the statistics of dropped relations every `CLEANUP_ROUNDS`
+/// rounds.
 const CLEANUP_ROUNDS: u64 = 60;
 
 /// Starts the background task that runs ANALYZE automatically. It runs until `services` is dropped.

@@ -21,9 +21,8 @@ use crate::execution::ddl::row_work::write_descriptors;
 use crate::services::Services;
 
 const RETRY: Duration = Duration::from_secs(1);
-/// How often the catalog is checked for old-format definitions after its migration to the new
-/// format is done. A transaction that began before the upgrade was finalized may still commit such
-/// definitions.
+/// After the catalog has been migrated, it is checked this often for definitions in the old format.
+/// A transaction that began before the upgrade was finalized may still commit such definitions.
 const RECHECK: Duration = Duration::from_secs(600);
 const BATCH_DESCRIPTORS: usize = 100;
 /// The settings that affect how the SQL text of a stored definition is interpreted.

@@ -81,9 +81,8 @@ pub struct RowName {
     /// key.
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Columns>,
-    /// The `ctid` that the row had before the change, by which the replay finds it on the new
-    /// primary. Set if the table has no primary key, and that row may exist but its values are
-    /// unknown.
+    /// The `ctid` that the row had before the change. The replay uses it to find the row on the new
+    /// primary. Set only if the table has no primary key and the row's old values are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     ctid: Option<String>,
 }
@@ -210,21 +209,21 @@ struct Commits {
     history: History,
     old_rows: OldRows,
     spool: Spool,
-    /// For each large transaction that a lost commit published, the locations of its rows in the
-    /// temporary spool file. The rows of a large transaction that was published before the lost
-    /// commits are ignored.
+    /// The locations of large transactions' rows in the temporary spool file. Only transactions
+    /// that a lost commit published are included, not those published earlier.
     moved: HashMap<TransactionId, Vec<Extent>>,
     /// Bulk-loaded rows that were committed before their table's definition, by table. Each entry
     /// is a commit timestamp and the rows' location in the spool file.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
-    /// The counters of sequences whose defining commit has not been reached yet. A counter can be
-    /// committed before the CREATE SEQUENCE that it belongs to.
+    /// Sequence counters that were seen before the commit that creates their sequence. This happens
+    /// because a counter can be committed before its CREATE SEQUENCE.
     early_counters: HashMap<Oid, Counter>,
     last_printer: Option<Arc<Printer>>,
 }
 
 impl CommitDescriber {
-    /// Creates a describer for the commits after `fork`. Temporary files go to `folder`.
+    /// Creates a describer for the commits after `fork`, the last timestamp that the new primary
+    /// received. Temporary files go to `folder`.
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<Self> {
         let commits = Commits {
             old_rows: OldRows::new(services.clone(), fork, folder)?,
@@ -256,9 +255,10 @@ impl CommitDescriber {
         Ok(())
     }
 
-    /// Writes the SQL that replays `commit` to `sql`, under a comment with `title`, and passes its
-    /// JSON description to `emit`, in several parts if it is large. Returns whether anything was
-    /// emitted, which is not so for internal commits and reservations of sequence values.
+    /// Describes one commit as SQL and as JSON. The SQL that replays `commit` is written to `sql`,
+    /// after a comment with `title`. The JSON description is passed to `emit`, in several parts if
+    /// it is large. Returns whether there was any output; internal commits and reservations of
+    /// sequence values have none.
     pub fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -357,8 +357,8 @@ impl Commits {
         self.describe_counters(commit, &changes, out)
     }
 
-    /// Describes the rows that were bulk-loaded into `table` before the commit that defines the
-    /// table.
+    /// Describes the rows of `table` that were bulk-loaded and committed ahead of the commit that
+    /// defines the table.
     fn describe_ahead(
         &mut self,
         table: TableId,
@@ -381,8 +381,8 @@ impl Commits {
         Ok(())
     }
 
-    /// Describes the rows that were bulk-loaded into `table` and reached the new primary, although
-    /// the later commit that defines the table was lost in the failover.
+    /// Describes the bulk-loaded rows of `table` that reached the new primary before the failover.
+    /// They need a description because the later commit that creates the table was lost.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,

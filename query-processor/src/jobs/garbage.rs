@@ -39,9 +39,9 @@ const POLL: Duration = Duration::from_secs(1);
 /// The minimum delay before the rows of a dropped table or index are deleted. It leaves time for a
 /// heartbeat, through which this node learns which snapshots other nodes still use.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The maximum delay, in milliseconds, before the rows of a dropped table or index are deleted.
-/// Historical reads need no longer delay, because they still see the old versions of the deleted
-/// rows.
+/// The maximum delay, in milliseconds, before the rows of a dropped table or index are deleted. The
+/// deletion need not wait for historical reads, because they still see the old versions of the
+/// deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// The limits on the keys and bytes that the garbage collector deletes in one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
@@ -74,9 +74,9 @@ impl GarbageCollector {
         self.waiting.lock().extend(prefixes.into_iter().filter(is_user_table).map(waiting));
     }
 
-    /// Schedules a dummy write for the end of the period for which old row versions are retained.
-    /// Storage garbage-collects old versions only when it applies writes, so an idle node would
-    /// keep them.
+    /// Schedules a dummy write for the time when the old row versions that exist now expire.
+    /// Storage garbage-collects old versions only when it applies a write, so without one an idle
+    /// node would keep them.
     pub(crate) fn collect_versions_later(&self) {
         *self.superseded.lock() = Some(Instant::now());
     }
@@ -256,9 +256,9 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
         if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
-            // The range is large, so delete all of it with one range tombstone. If it is still
-            // large after that, the new rows come from a large transaction that is still moving its
-            // staged writes to the table, so retry later.
+            // The range is large, so delete all of it with one range tombstone. If a tombstone was
+            // already written, retry later instead: the remaining rows come from a large
+            // transaction that is still moving its staged writes to the table.
             if std::mem::replace(&mut has_tombstone, true) {
                 return false;
             }

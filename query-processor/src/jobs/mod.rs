@@ -115,8 +115,8 @@ impl Worker {
 
     /// Whether a worker on another node has claimed the job and has not stalled.
     fn is_running_elsewhere(&mut self, job: &Job) -> bool {
-        // A job claimed by this node is not running elsewhere: either this worker claimed it, or an
-        // earlier process of the node that has exited.
+        // A job that this node has claimed is not running elsewhere. It was claimed either by this
+        // worker, or by this node before a restart.
         if job.worker.is_none_or(|worker| worker.node == self.name.node) {
             return false;
         }

@@ -166,8 +166,8 @@ impl<'a> Rewrite<'a> {
         for attempt in 0..SWITCH_ATTEMPTS {
             let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
             self.block_writers(WAIT_MICROSECONDS << doublings).await?;
-            // Copy the rows that were committed before writers were blocked. If a writer still
-            // commits after this, the switch to the new table is rejected and retried.
+            // Copy the rows that were committed before the writers were blocked. If a writer
+            // commits even later, the switch to the new table is rejected and then retried.
             self.catch_up().await?;
             if self.switch_tables().await? {
                 let old = self.definitions.old.table_id.0.to_be_bytes().to_vec();
@@ -274,8 +274,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// Commits a step that updates the job record to `after`. Returns `false` if the step must be
-    /// retried.
+    /// Commits one transaction of the rewrite, which also updates the job record to `after`.
+    /// Returns `false` if the transaction must be retried.
     async fn commit(&mut self, request: CommitRequest, after: &Job) -> Result<bool, Stop> {
         let id = request.id;
         match self.system.services.commit_visibly(request).await {
@@ -364,9 +364,9 @@ impl<'a> Rewrite<'a> {
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
         transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.definitions.old.oid)));
         transaction.schema_use(SchemaUse::Definition(read_id(self.definitions.old.oid)));
-        // Abort concurrent writers of the tables whose foreign keys refer to this one. Their
-        // foreign key checks locked rows under the old storage id, which protects nothing after the
-        // switch.
+        // Abort concurrent writers of the tables whose foreign keys refer to this table. Their
+        // foreign key checks locked rows of this table's old copy, and those locks protect nothing
+        // after the switch to the new copy.
         for child in self
             .definitions
             .old
@@ -412,8 +412,8 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    /// Fails if another object has taken, while the rows were being copied, a name that the table's
-    /// new definition needs.
+    /// Fails if the table's new definition needs a name that another object took while the rows
+    /// were being copied.
     fn check_names(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         let database = environment.catalog.database;
         let names = |relation: &Relation| {
@@ -434,8 +434,8 @@ impl<'a> Rewrite<'a> {
     }
 }
 
-/// Stops the rewrite job if, since the job was created, the table was dropped or altered, or has
-/// already been replaced by its rewritten copy.
+/// Stops the rewrite job if the table was dropped or altered after the job was created. Also stops
+/// it if the rewritten copy has already replaced the table.
 fn check_unchanged(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<(), Stop> {
     let Some(now) = catalog.relation(old.oid) else { return Err(Stop::Ended(State::Cancelled)) };
     if now.table_id == new.table_id {

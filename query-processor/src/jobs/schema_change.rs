@@ -106,9 +106,9 @@ async fn validate(system: &SystemSession, job: &Job) -> SqlResult<WorkResult<()>
     Ok(WorkResult::Done(()))
 }
 
-/// The relation's descriptor at the end of the job: with the job's change made valid if it
-/// succeeded, and undone otherwise. Also returns the key prefix of any data that is then no longer
-/// needed. `None` if the descriptor needs no change.
+/// Returns the relation's descriptor as it must be after the job: the job's change is marked valid
+/// if the job succeeded, and is undone otherwise. Also returns the key prefix of any data that is
+/// then no longer needed. `None` if the descriptor needs no change.
 fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
     let succeeded = job.state == State::Succeeded;
     match &job.task {

@@ -1,5 +1,5 @@
-//! Finishes large transactions whose session has ended. One that has not reached its commit point
-//! is aborted; one that has gets its staged rows moved to their tables.
+//! Finishes large transactions whose session has ended. If such a transaction has not reached its
+//! commit point, it is aborted. Otherwise its staged rows are moved to their tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::services::staged::state::State;
 use crate::services::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
-/// A lease whose expiry is this far beyond that of a newly granted lease must have been written by
-/// a node with a wrong clock. It counts as expired.
+/// If a lease expires this much later than a newly granted one would, it must have been written by
+/// a node with a wrong clock. It then counts as expired.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions that this node began before its restart, and whose sessions are therefore

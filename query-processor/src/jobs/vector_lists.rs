@@ -1,5 +1,5 @@
-//! A background job that assigns the entries of an `hnsw` index to lists, one per centroid, if the
-//! index was created without trained centroids: see [`generations`].
+//! A background job for `hnsw` indexes that were created without trained centroids. It assigns
+//! their entries to lists, one list per centroid: see [`generations`].
 //!
 //! Every step is one small transaction that writes the index's state row, so the jobs of several
 //! nodes cannot interleave. A step checks that the rows it moves are unchanged, and takes no locks
@@ -32,12 +32,11 @@ use crate::services::commit::CommitFailure;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const STEP_ENTRIES: usize = 1_000;
-/// The centroids of a vector index are trained again once it has this many times as many entries as
-/// at the last training.
+/// A vector index's centroids are retrained when its number of entries has grown by this factor
+/// since the last training.
 const GROWTH: u64 = 3;
-/// After this many conflicts with writers, the job stops working on a vector index until its next
-/// round. The index entries of the conflicting rows stay in the list of entries that are not yet
-/// assigned to a centroid.
+/// After this many conflicts with writers, the job leaves a vector index until its next round. The
+/// entries of the conflicting rows remain unassigned to any centroid.
 const CONTENDED_MAX: usize = 32;
 
 /// Starts the background task that maintains vector indexes as their tables grow. It runs until
@@ -81,10 +80,11 @@ fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
 /// The progress of one maintenance pass over a vector index.
 #[derive(Clone, Default)]
 struct Progress {
-    /// Whether this pass has already checked if the index has grown enough to train new centroids.
+    /// Whether this pass has already checked the index's growth, which determines when new
+    /// centroids are trained.
     has_checked_growth: bool,
-    /// The key range of the index entries that this pass has yet to move to the lists of their
-    /// nearest centroids.
+    /// The key range of the index entries that this pass still has to move. Each entry goes to the
+    /// list of its nearest centroid.
     source: Option<(Bytes, Bytes)>,
     contended: HashSet<Bytes>,
 }
@@ -203,9 +203,9 @@ impl<'a> Step<'a> {
     }
 
     /// Moves the next batch of vector index entries, each to the list of its nearest current
-    /// centroid. After the centroids were retrained, the entries come from the lists of the
-    /// previous centroids. Once those are empty, they come from the *pending* list, to which
-    /// writers add new entries.
+    /// centroid. If the centroids were retrained, entries are first taken from the lists of the
+    /// previous centroids. When those lists are empty, entries are taken from the *pending* list,
+    /// to which writers add new entries.
     fn move_entries(&self, mut state: State, progress: &mut Progress) -> SqlResult<Option<State>> {
         let previous = generations::generation_prefix(&self.index, state.current.wrapping_sub(1));
         let whole = entry_range(if state.has_previous { &previous } else { &self.index });
@@ -232,10 +232,10 @@ impl<'a> Step<'a> {
             suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
         let rows = self.environment.multi_get(&keys)?;
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
-            // If the entry is moved out of the *pending* list, to which writers add entries,
-            // require at commit that its row is unchanged. A concurrent writer of the row puts its
-            // new entry in that list, and this move would delete it. Moves from other lists need no
-            // such check.
+            // Writers add their entries to the *pending* list. When an entry is moved out of that
+            // list, require at commit that its row is unchanged. Otherwise this move could delete
+            // the new entry of a concurrent writer of the row. Moves from other lists need no such
+            // check.
             if !state.has_previous {
                 if progress.contended.contains(&key) {
                     continue;

@@ -199,8 +199,8 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Whether only part of the current OUTPUT frame, which carries messages for the client, has
-    /// been returned. The client may then have received an incomplete protocol message.
+    /// Whether the decoder has returned only part of the current OUTPUT frame. Such frames carry
+    /// messages for the client, so the client may have received an incomplete message.
     pub fn is_halfway(&self) -> bool {
         self.left > 0
     }
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn query_processor_output_is_decoded_incrementally_but_state_updates_only_when_complete() {
+    fn query_processor_frames_decode_when_they_arrive_byte_by_byte() {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
         let update = StateUpdate { taken: 7, ..StateUpdate::default() };

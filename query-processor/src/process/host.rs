@@ -496,7 +496,8 @@ impl Launcher {
     }
 }
 
-/// Returns the version in a hello message, if the process uses the same RPC protocol as this node.
+/// Parses a query processor's hello message and returns the version of its binary. Fails unless the
+/// process uses the same RPC protocol as this node.
 fn check_hello(hello: &str) -> Result<String, String> {
     let rest = hello.strip_prefix(HELLO).ok_or("not a query processor")?;
     let (theirs, version) = rest.trim_start().split_once(' ').unwrap_or((rest.trim(), "?"));
@@ -558,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn query_processor_with_another_protocol_is_rejected_naming_its_version() {
+    fn node_rejects_a_query_processor_with_another_rpc_protocol() {
         let hello = |protocol: &str| format!("{HELLO} {protocol} 9.9.9");
         assert_eq!(check_hello(&hello(&protocol())), Ok("9.9.9".to_owned()));
         let refused = check_hello(&hello("0-0")).expect_err("another protocol");

@@ -1,5 +1,6 @@
-//! Forwards a statement's cancellation or timeout from a query processor process to the node thread
-//! that is serving its blocking RPC, for example by waiting for a quorum.
+//! Forwards a statement's cancellation or timeout from a query processor process to the node. The
+//! receiver is the node thread that serves the statement's blocking RPC, and that may be waiting
+//! for a quorum, for example.
 //!
 //! The query processor signals this by shutting down its sending half of the socket. It still reads
 //! the answer, so it always learns what the node did.
@@ -84,9 +85,9 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     }
 }
 
-/// Creates the resource account (`limits::Account`) of the node thread that serves the RPCs on
-/// `socket`. While the thread runs under this account, [`check_thread`] calls [`check_requester`]
-/// to detect that the query processor has cancelled its request.
+/// Creates the resource account (`limits::Account`) for the node thread that serves the RPCs on
+/// `socket`. Under this account, [`check_thread`] calls [`check_requester`], which detects that the
+/// query processor has cancelled its request.
 pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
     Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
 }

@@ -36,8 +36,9 @@ const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 
 pub const HELLO: &str = "quorate query processor";
 
 /// The identifier of the protocol between the node and a query processor process; both must have
-/// the same one. It consists of [`NUMBER`] and a checksum over sample values of the message types
-/// that other modules define, because those types may gain fields without a change to this file.
+/// the same one. It consists of [`NUMBER`] and a checksum. The checksum covers sample values of the
+/// message types from other modules, because those types may gain fields without a change to this
+/// file.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);
@@ -100,7 +101,7 @@ pub const PROGRESS_BYTES: usize = 105;
 
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
-        // Read the watermark first, so that the other fields are at least as new as the watermark.
+        // Read the watermark first, so that no other field is older than the watermark.
         let watermark = services.storage.watermark();
         NodeProgress {
             watermark,
@@ -293,7 +294,8 @@ pub enum Request {
     /// Applies a session's LISTEN and UNLISTEN commands. Response: its previous channels, as
     /// `BTreeMap<String, Timestamp>`.
     Listen { process_id: i32, database: Oid, changes: Vec<ListenAction> },
-    /// Restores the channels that a session listened on before a `Listen` request. Response: `()`.
+    /// Resets a session's LISTEN channels to those that it had before a `Listen` request. Response:
+    /// `()`.
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
     /// Lists the channels that a session listens on. Response: `Vec<String>`.
     Channels { process_id: i32, database: Oid },
@@ -341,8 +343,8 @@ impl Request {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AsyncRequest {
     /// Submits a commit. `number` is its sequence number among the commits of this process.
-    /// Response: [`protocol::transaction::Outcome`], sent only when a successful commit is visible
-    /// to readers.
+    /// Response: [`protocol::transaction::Outcome`]. If the commit succeeds, the response is
+    /// delayed until the commit is visible to readers.
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
     /// Looks up the outcome of a commit. Response: [`protocol::transaction::TransactionStatus`].
     Status { id: TransactionId },

@@ -29,8 +29,8 @@ use crate::session::state_sync::StateUpdate;
 use crate::settings::Settings;
 use crate::wire;
 
-/// The maximum amount of unanswered client input that is kept for replay to another query processor
-/// process. A longer message cannot be replayed.
+/// The maximum bytes of unanswered client input that are kept, so that they can be sent again if
+/// the session moves to another query processor process. A longer message cannot be sent again.
 const KEPT_BYTES: usize = 64 << 10;
 /// The relay stops reading more data while this many bytes wait to be written to the query
 /// processor process, or to the client.
@@ -123,8 +123,8 @@ struct Relay {
     charset: Charset,
 }
 
-/// A guard that removes a session, identified by its process id, from the node's records of a query
-/// processor process when it is dropped.
+/// A guard that, when dropped, removes a session from the node's records of a query processor
+/// process. The `i32` is the session's process id.
 struct Registration(Arc<Child>, i32);
 
 impl Drop for Registration {
@@ -232,7 +232,7 @@ impl Relay {
         self.connection.set_keepalive(settings.keepalive);
     }
 
-    /// Whether the session could move to another process without an effect on the client.
+    /// Whether the session could move to another process without the client noticing.
     fn is_idle(&self) -> bool {
         self.has_been_idle && self.snapshot_pin.is_none()
     }
@@ -342,9 +342,9 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // Forget the session's last submitted commit only if the query processor had already
-        // submitted that commit when it sent this update. The session's next commit may already be
-        // under way, and must stay recorded.
+        // Forget the session's last commit only if that commit was submitted before the query
+        // processor sent this update. The session's next commit may already be under way, and must
+        // stay recorded.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {
@@ -491,7 +491,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relayed_session_is_idle_only_if_no_complete_client_message_is_unanswered() {
+    fn relayed_session_is_not_idle_while_a_client_message_awaits_its_response() {
         let mut unanswered = Unanswered::default();
         unanswered.sent(b"Q\0\0\0\x06x\0Q\0\0");
         assert!(!unanswered.is_idle());

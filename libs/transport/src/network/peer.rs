@@ -32,16 +32,16 @@ use crate::service::Caller;
 
 /// How long a replaced connection is kept for its requests and streams.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// How long a relayed connection for journal traffic stays open for its streams after a direct
-/// connection has replaced it. The time is short because journal streams never end by themselves,
-/// and commits are slower until the streams are reopened on the direct connection.
+/// After a direct connection replaces a relayed one for journal traffic, the relayed connection
+/// stays open this long for its streams. The time is short because journal streams never end by
+/// themselves, and commits are slower until the streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
-/// How many times in a row a connection must be silent for a whole `probe_interval` before another
-/// path to the peer is tried.
+/// Another path to the peer is tried once the connection has been silent for this many consecutive
+/// `probe_interval` periods.
 const SILENT_PROBES: u32 = 3;
-/// A relayed connection is used for at least this many times `probe_interval` before the direct
-/// path is tried again, because the direct path may be flapping.
+/// The minimum time for which a relayed connection is used, as a multiple of `probe_interval`. The
+/// direct path is not tried again sooner, because it may be flapping.
 const RELAYED_PROBES_MIN: u32 = 10;
 
 /// How a connection reaches its node.
@@ -236,8 +236,8 @@ impl Dialer {
         link
     }
 
-    /// Returns a new connection to the same node once `link` has stopped responding and the new
-    /// connection has completed its handshake.
+    /// Waits until `link` has stopped responding, and then connects to the same node again. Returns
+    /// the new connection once its handshake is complete.
     async fn replace_if_silent(&self, link: &Link) -> Dialed {
         loop {
             let activity = self.until_silent(link).await;
@@ -261,9 +261,9 @@ impl Dialer {
         }
     }
 
-    /// While relaying is allowed, pings the connection whenever it is idle. Returns once it has
-    /// been silent for `SILENT_PROBES` probe intervals in a row, with the value of the
-    /// [`Link::activity`] counter at that time.
+    /// Waits until the connection has been silent for `SILENT_PROBES` probe intervals in a row, and
+    /// pings it whenever it is idle. Silence counts only while relaying is allowed. Returns the
+    /// [`Link::activity`] counter at the end of the wait.
     async fn until_silent(&self, link: &Link) -> u64 {
         let (mut activity, mut silent) = (link.activity(), 0);
         while silent < SILENT_PROBES {

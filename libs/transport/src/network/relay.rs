@@ -32,8 +32,8 @@ use crate::stream::Stream;
 
 /// The maximum number of bytes that a relay copies at once.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How long a search for a node that can relay a connection may take, as a multiple of the
-/// configured `probe_interval`.
+/// The time limit for finding a node that can relay a connection, as a multiple of the configured
+/// `probe_interval`.
 const SEARCH_PROBES: u32 = 4;
 
 /// Connects to `target` through the node with the fastest path to it; also returns that node.

@@ -28,8 +28,8 @@ const fn row(
     }
 }
 
-/// Builds the entry of the built-in type table for a type whose array literals separate elements
-/// with `;` instead of `,`.
+/// Builds a built-in type's entry, for a type whose array literals separate elements with `;`
+/// instead of `,`.
 const fn semicolon(
     oid: u32,
     name: &'static str,

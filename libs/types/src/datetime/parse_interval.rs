@@ -205,7 +205,8 @@ fn iso_number(text: &str) -> Result<(f64, &str), Failure> {
     if number.abs() > 1e15 { Err(Failure::Field) } else { Ok((number, rest)) }
 }
 
-/// The syntax of the date part or of the time part of an ISO 8601 duration, which a `T` separates.
+/// The syntax of one part of an ISO 8601 duration: the date part before the `T`, or the time part
+/// after it.
 struct IsoPart {
     designators: &'static [(char, Unit)],
     separator: char,

@@ -42,11 +42,11 @@ thread_local! {
 const CYCLE_MICROSECONDS: i64 = 146_097 * super::DAY_MICROSECONDS;
 /// The largest number of hours in the offset of a POSIX zone: less than a week.
 const MAX_POSIX_HOURS: i32 = 167;
-/// The transition dates, those of the US, for a POSIX zone that names daylight saving time without
-/// giving dates.
+/// The default transition dates for a POSIX zone that names daylight saving time without giving
+/// dates. They are those of the US.
 const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
-/// How many of a zone's offset changes, before and after an instant, are searched for one that uses
-/// a given abbreviation such as `MSK`.
+/// The search limit for resolving an abbreviation such as `MSK`. At most this many of the zone's
+/// offset changes before and after an instant are checked for that abbreviation.
 const MAX_TRANSITIONS: usize = 4;
 
 fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlResult<Zone> {

@@ -148,7 +148,7 @@ fn text_output_follows_extra_float_digits_and_bytea_output() {
 }
 
 #[test]
-fn padding_to_char_n_rejects_oversized_values_and_arrays() {
+fn char_n_padding_fails_if_the_result_would_be_too_large() {
     let wide = apply_modifier(oid::BPCHAR, Datum::text("a"), i32::MAX, true);
     assert_eq!(wide.expect_err("too long").sqlstate(), "22023");
     let many = crate::Array::from_elements(oid::BPCHAR, vec![Datum::text("a"); 200]);

@@ -61,8 +61,8 @@ impl<'a> PathQuery<'a> {
     /// labels.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
-        // `reached` holds, in ascending order, each possible number of leading path labels that the
-        // pattern's levels so far can match.
+        // `reached` lists, in ascending order, the length in labels of each path prefix that
+        // matches the pattern's levels so far.
         let mut reached = vec![0];
         for level in &self.0 {
             limits::check();

@@ -34,7 +34,8 @@ impl Digits {
 
     pub fn from_mantissa(mantissa: i128, scale: u16) -> Digits {
         let mut rest = mantissa.unsigned_abs();
-        // The scale may end inside the lowest group, whose remaining digits are padded with zeros.
+        // The last fractional digit may fall inside the lowest four-digit group. Pad the rest of
+        // that group with zeros.
         let padding = (GROUP_DIGITS - i32::from(scale) % GROUP_DIGITS) % GROUP_DIGITS;
         let mut groups = GroupVec::new();
         let kept = 10_u128.pow((GROUP_DIGITS - padding) as u32);
@@ -298,8 +299,8 @@ impl Digits {
             return;
         }
         let group = self.groups[whole];
-        // The place value of the last kept digit within `group`. It is `GROUP_BASE` if that digit
-        // ends the previous group.
+        // The place value, within the four-digit `group`, of the last digit that is kept. It is
+        // `GROUP_BASE` if that digit is the last one of the previous group.
         let unit = if part == 0 { GROUP_BASE } else { u32::from(POWERS[part - 1]) };
         let rest = u32::from(group) % unit;
         let up = round && rest >= unit / 2;

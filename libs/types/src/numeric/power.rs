@@ -99,8 +99,8 @@ fn power_special(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
     Ok(if base.signum() < 0 && odd { Numeric::negative_infinity() } else { Numeric::infinity() })
 }
 
-/// `e^value` rounded to `scale`: the argument is halved until a Taylor series converges fast, and
-/// squared back.
+/// `e^value` rounded to `scale`. The argument is halved repeatedly until a Taylor series converges
+/// fast. The result of the series is then squared once per halving.
 fn exponential(value: &Digits, scale: i32) -> SqlResult<Digits> {
     let mut size = to_float(value);
     if size.abs() >= EXP_LIMIT {

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_another_process_prefer_flags_then_environment_then_config_file() {
+    fn blue_green_reads_node_options_from_flags_then_environment_then_config_file() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let file = "cache = \"1GiB\"\nrow_cache = \"1GiB\"\nconcurrency = \"locking\"\n";
         std::fs::write(folder.path().join("node.toml"), file).expect("writable");

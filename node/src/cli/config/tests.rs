@@ -103,7 +103,7 @@ fn config_file_errors_give_the_line_number_and_suggest_a_fix() {
 }
 
 #[test]
-fn other_commands_take_only_the_config_keys_they_share_with_quorate_start() {
+fn top_level_config_key_applies_only_to_commands_that_share_the_option() {
     let file = b"data-dir = 'data'\ninsecure = true\nhttp-addr = '0.0.0.0'\n[sql]\nuser = 'ann'";
     let described = |arguments: &[&str]| run(file, arguments).expect("valid").1;
     let data_dir = "data-dir = \"DIR/data\"  # file, line 1";

@@ -64,8 +64,8 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     }
 }
 
-/// Under READ COMMITTED, for each table that the DDL locks against writers, makes COMMIT check that
-/// no row has changed since the statement's snapshot.
+/// Under READ COMMITTED, adds a commit-time check for each table that the DDL locks against
+/// writers: no row of the table may have changed since the statement's snapshot.
 pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();

@@ -1,5 +1,5 @@
-//! The storage work of CREATE DATABASE (copying the template) and of DROP DATABASE (deleting the
-//! contents), and the wait for a database's other sessions to end.
+//! The work on storage for CREATE DATABASE, which copies the template, and for DROP DATABASE, which
+//! deletes the contents. Also waits for a database's other sessions to end.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -99,9 +99,9 @@ pub fn copy_template(
     Ok(())
 }
 
-/// For copying a database: allocates new OIDs for the objects whose OIDs must be unique across the
-/// cluster, namely relations, table ids, indexes and constraints. Types keep their OIDs, because
-/// stored rows may contain them.
+/// Allocates new OIDs for the copy of a database. Relations, table ids, indexes and constraints get
+/// new ones, because these must be unique across the cluster. Types keep their OIDs, because stored
+/// rows may contain them.
 fn new_oids(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
     let mut new = HashMap::new();
     for relation in source.relations().filter(|relation| !relation.is_virtual()) {

@@ -25,12 +25,12 @@ pub fn counter_removal(table: TableId) -> Write {
     Write { key: counter_key(table), value: None, class: None }
 }
 
-/// Allocates an id for a new index, which no index of the table has had before; `u16::MAX` if none
-/// is left.
+/// Allocates an id for a new index. No earlier index of the table has had that id. Returns
+/// `u16::MAX` if no id is left.
 pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResult<u16> {
     let (services, rows) = (&environment.services, table.table_id);
-    // If this statement has just allocated the id under which the table's rows are stored, no
-    // earlier index can have left entries under that id, so `next_index` is safe to use.
+    // If this statement has just allocated the table's storage id, no earlier index can have left
+    // entries under that id. So `next_index` is safe to use.
     if environment.catalog.relation_of_table(rows).is_none() {
         return Ok(table.next_index);
     }

@@ -41,9 +41,9 @@ pub fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
 }
 
 impl RewritePlan {
-    /// Returns the plan for an online rewrite, if the statement allows one: its only work on rows
-    /// must be to convert those of one ordinary table, and converting a row twice must give the
-    /// same key.
+    /// Returns the plan for an online rewrite, or `None` if the statement cannot run online. To run
+    /// online, the statement must convert the rows of one ordinary table and need no other work on
+    /// rows. Converting a row twice must also give the same key.
     pub fn of(
         environment: &StatementEnvironment,
         effects: &DdlEffects,

@@ -281,8 +281,8 @@ fn rewrite(
     .map_err(|error| while_rewriting(&new, error))
 }
 
-/// Rewords a unique or exclusion violation that a table rewrite finds among existing rows, to match
-/// the error of CREATE INDEX.
+/// Rewords a unique or exclusion violation as CREATE INDEX would report it. Used for violations
+/// that a table rewrite finds among existing rows.
 pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
     let name = error.fields().constraint.clone();
     if let Some(name) = name.as_ref().filter(|_| error.sqlstate() == sqlstate::EXCLUSION_VIOLATION)

@@ -109,9 +109,9 @@ fn may_hold_names(types: &dyn TypeCatalog, ty: Oid) -> bool {
     }
 }
 
-/// Whether `expression`, which converts a column in a table rewrite, reads or changes state of the
-/// session or its transaction. A background job cannot evaluate such an expression: it has its own
-/// session and many transactions, and may convert a row more than once.
+/// Whether `expression` reads or changes the state of the session or its transaction. If so, a
+/// background job cannot use it to convert a column in a table rewrite: the job has its own session
+/// and many transactions, and may convert a row more than once.
 pub fn needs_statement(environment: &StatementEnvironment, expression: &Expr) -> bool {
     let types = CatalogView::types(environment);
     any(expression, &|node| dependence(types, node) != Dependence::None)
@@ -175,8 +175,8 @@ fn any_needs_session(
         || has_changed(environment, &["search_path"])
         || environment.session.with_settings(Settings::has_custom);
     let may_differ = |node: &Expr| match dependence(types, node) {
-        // An expression may read the clock: the background job then gets the same result that the
-        // statement would have got if it had run later.
+        // Reading the clock does not require the session. The background job gets the result that
+        // the statement itself would get if it ran later.
         Dependence::None | Dependence::Time => false,
         Dependence::ImmutableRoutine => other_settings,
         Dependence::Session => true,

@@ -10,7 +10,7 @@ use crate::errors;
 use crate::governor::Deadlines;
 use crate::services::interruptible;
 
-/// The executor's interrupt checks read the clock once in this many calls.
+/// The executor's interrupt checks read the clock only once every `CLOCK_PERIOD` calls.
 const CLOCK_PERIOD: u64 = 64;
 
 pub struct Interrupts {

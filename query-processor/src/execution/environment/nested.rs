@@ -1,5 +1,5 @@
-//! Derives the `StatementEnvironment` in which a function's statements run from that of the calling
-//! statement.
+//! Creates the `StatementEnvironment` for a function's statements, based on the environment of the
+//! calling statement.
 
 use std::sync::Arc;
 
@@ -28,9 +28,9 @@ impl StatementEnvironment {
         inner
     }
 
-    /// Creates an environment for another statement at the same call depth, like
-    /// [`StatementEnvironment::again`]. The new one sees all of the transaction's writes, even if
-    /// `self` runs a cursor's query and so ignores the writes made after the cursor was opened.
+    /// Like [`StatementEnvironment::again`], creates an environment for another statement at the
+    /// same call depth. The new environment always sees all of the transaction's writes. It does so
+    /// even if `self` belongs to a cursor, which ignores the writes made after it was opened.
     fn without_view(&self) -> StatementEnvironment {
         let (epoch, changed) = self.session.changed();
         let changed = changed.filter(|_| epoch != self.change_epoch);

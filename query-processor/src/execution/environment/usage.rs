@@ -8,11 +8,11 @@ use types::Oid;
 
 #[derive(Default)]
 pub struct StatementUsage {
-    /// The tables that the statement has already locked and has declared to the transaction as
-    /// written.
+    /// The tables that the statement has already locked, and has registered with the transaction as
+    /// tables that it writes.
     touched: Mutex<Vec<Oid>>,
-    /// At least this many bytes of the rows that this statement has bulk-loaded are already
-    /// committed, ahead of the transaction's own COMMIT.
+    /// A lower bound on the bytes of bulk-loaded rows that this statement has already committed
+    /// ahead of the transaction's COMMIT.
     flushed_bytes: AtomicUsize,
     /// For each sequence, how many values the statement has drawn in locking mode, where values are
     /// handed out in one order across the cluster.

@@ -50,7 +50,7 @@ pub enum Restart {
 
 #[derive(Default)]
 struct State {
-    /// Whether the statement is executing on the connection's task, on its own thread or inside a
+    /// Where the statement is executing: on the connection's task, on its own thread, or inside a
     /// function. `None` while the statement cannot be restarted.
     runner: Option<Runner>,
     restart: Option<Restart>,
@@ -61,8 +61,8 @@ struct State {
     /// execution of the statement can end before it has read all rows.
     has_seen_all: bool,
     candidates: Option<Candidates>,
-    /// The tables in which a primary key was updated between the snapshot at which `candidates`
-    /// were collected and the current snapshot. Loaded when first needed.
+    /// The tables in which a primary key has been updated since `candidates` were collected, up to
+    /// the current snapshot. Loaded when first needed.
     key_changes: Option<BTreeSet<TableId>>,
 }
 
@@ -119,9 +119,9 @@ impl Attempt {
         let ended = std::mem::take(&mut *state);
         state.candidates = match &ended.restart {
             None => None,
-            // A restart normally processes only the rows that have matched so far. Do not add that
-            // limit after a wait for a table lock: as in PostgreSQL, a statement sees what was
-            // committed while it waited for a table.
+            // A restarted statement normally processes only the rows that matched before the
+            // restart. Do not restrict it in this way after a wait for a table lock: as in
+            // PostgreSQL, a statement sees what was committed while it waited for a table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
                 let seen = ended.seen.filter(|_| ended.has_seen_all);
@@ -145,8 +145,8 @@ impl Attempt {
     }
 
     /// Records that the statement has read outdated data, and returns whether it will be restarted.
-    /// A restart normally processes only the rows that matched before. Pass false for
-    /// `keeps_candidates` to lift that limit, as is needed if the table was redefined.
+    /// If `keeps_candidates` is true, the restart processes only the rows that matched before. Pass
+    /// false if it must consider all rows, as after the table was redefined.
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
         if !keeps_candidates {

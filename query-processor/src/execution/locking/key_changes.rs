@@ -1,9 +1,10 @@
 //! Finds the tables in which primary keys changed between two executions of a restarted statement.
 //!
 //! In storage, an UPDATE of a primary key looks the same as a DELETE and an INSERT. A statement
-//! that waited for the row must process the updated row, but not a newly inserted one. So a
-//! transaction that changes a row's key takes a `KeyShare` lock on a marker key of the table that
-//! now holds the row. This lock conflicts with nothing, but it appears in the [`lock_log`].
+//! that waited for the row must process the updated row, but not a newly inserted one. So each
+//! table has a marker key. A transaction that changes a row's key takes a `KeyShare` lock on the
+//! marker key of the row's table, which is the new table if the row has moved. This lock conflicts
+//! with nothing, but it appears in the [`lock_log`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::published_by;
 use crate::services::staged::blocks::BlockReader;
 
-/// The key that a transaction locks to record that it has changed primary keys in `table`. It is
-/// the table's key prefix with index number zero, which no index has, plus one byte that
-/// distinguishes it from the key that LOCK TABLE locks.
+/// The key that a transaction locks to record that it has changed primary keys in `table`. It
+/// starts with the table's key prefix for index number zero, a number that no index uses. One more
+/// byte distinguishes it from the key that LOCK TABLE uses.
 fn marker_key(table: TableId) -> Bytes {
     [&prefix(table, 0)[..], &[1]].concat().into()
 }
@@ -39,9 +40,9 @@ pub(super) fn tables(
     lock_log::visit::<ReadError>(&**storage, interval, |tau, _, lock| {
         let Lock::Key(lock) = lock else { return Ok(()) };
         tables.extend(table_of(&lock.key).filter(|table| lock.key == marker_key(*table)));
-        // A transaction that changes primary keys locks a marker key of the table. The locks of a
-        // large transaction are not recorded in `lock_log`, but in the blocks in which its writes
-        // were staged, so look for the marker keys there.
+        // A transaction that changes primary keys locks a marker key of the table. For a large
+        // transaction, look for the marker keys in the blocks that hold its staged writes, because
+        // its locks are recorded there and not in `lock_log`.
         if let Some(large) = published_by(storage, &lock, tau)? {
             let mut blocks = BlockReader::new(storage, &large, tau);
             for table in &large.tables {

@@ -33,8 +33,8 @@ use crate::transaction::Transaction;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
-/// The conflict class, which determines the concurrent writes that conflict, for a key that was
-/// locked in `mode`. COMMIT checks the key against the commits made since the lock was taken.
+/// The conflict class of a key that was locked in `mode`. COMMIT checks the key against the commits
+/// made since the lock was taken, and the class determines which of them conflict.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -53,8 +53,8 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-/// The subset of `keys` that other transactions can also access, and that therefore need a lock. It
-/// is empty in a read-only transaction, where the caller will reject the write or row lock anyway.
+/// The subset of `keys` that need a lock, because other transactions can also access them. It is
+/// empty in a read-only transaction, where the caller will reject the write or row lock anyway.
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
@@ -71,8 +71,8 @@ fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -
     keys
 }
 
-/// Those of the newly locked `keys` that another transaction has changed since the statement's
-/// snapshot, in a way that conflicts with the lock mode `mode`.
+/// Finds which of the newly locked `keys` another transaction has changed since the statement's
+/// snapshot. Only changes that conflict with the lock mode `mode` count.
 fn changed_keys(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -245,9 +245,9 @@ impl Locks for StatementEnvironment {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
             // A transaction that changes primary keys announces this by locking a marker key of the
-            // table, but nodes of release 0.2.0 do not. To tell whether such nodes may exist, use
-            // the cluster version from the start of the transaction, because the upgrade may have
-            // been finalized while the statement waited.
+            // table. Nodes of release 0.2.0 do not lock that key, and the cluster version shows
+            // whether such nodes may exist. Use the version from the start of the transaction,
+            // because the upgrade may have been finalized while the statement waited.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

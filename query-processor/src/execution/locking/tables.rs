@@ -16,8 +16,8 @@ use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
 use crate::services::Services;
 
-/// What other transactions have changed in a statement's tables since its snapshot, as found after
-/// locking those tables.
+/// What other transactions have changed in a statement's tables since the statement's snapshot. It
+/// is determined after the tables have been locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changes {
     None,

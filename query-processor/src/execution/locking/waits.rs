@@ -33,8 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// aborts, or moves ahead in the lock's queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
 /// A session that waits for a table lock checks for deadlocks at least this often, even if its own
-/// `deadlock_timeout` is longer. Another session's deadlock may be resolvable only by this session
-/// moving ahead in the lock's queue.
+/// `deadlock_timeout` is longer. The reason is that another session's deadlock may end only when
+/// this session moves ahead in the lock's queue.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of threads per core that may be blocked waiting for a lock. The limit keeps
 /// threads available for the statements that hold the locks.
@@ -118,8 +118,8 @@ pub(super) fn block_on_lock<T>(
 }
 
 /// Locks `keys` in order, in batches. If the result is [`Outcome::Busy`], no key of the last batch
-/// is held. On return, storage includes the commits of the locks' earlier holders, and under READ
-/// COMMITTED so does the transaction's snapshot.
+/// is held. On return, storage includes the commits of the locks' earlier holders. Under READ
+/// COMMITTED, the transaction's snapshot includes them too.
 pub async fn acquire_locks(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -184,8 +184,8 @@ async fn request_locks(
     mode: Mode,
     wait: Wait,
 ) -> SqlResult<Outcome> {
-    // Send the first request without waiting, so that the clock and the timeout settings are read
-    // only if a lock is really busy.
+    // Make the first request a non-blocking one, so that the clock and the timeout settings are
+    // read only if a lock is really busy.
     let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
     let is_ordered = wait != Wait::No && keys.len() > 1;
     if !is_ordered

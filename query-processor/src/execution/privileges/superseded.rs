@@ -41,8 +41,8 @@ pub(super) fn check_superseded(
     let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
     for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
         // The plan does not record whether the statement calls the function directly or through a
-        // stored definition, such as a view. Assume an indirect call, which needs the stricter
-        // check, if reading any of the statement's relations evaluates stored expressions.
+        // stored definition, such as a view. An indirect call needs a stricter check. Assume one if
+        // the statement has a relation that evaluates stored expressions when it is read.
         if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
             check_superseded_routine(environment, routine, view_owners())?;
         }
@@ -51,9 +51,11 @@ pub(super) fn check_superseded(
 }
 
 /// Checks that the session may run the old definition of a function that was replaced after the
-/// snapshot. No check is needed if the client calls the function directly and it runs with the
-/// caller's privileges, because the client could run the body itself. In a historical read, this
-/// function also skips the check for a direct call of a SECURITY DEFINER function.
+/// snapshot.
+///
+/// The check is skipped if the client calls the function directly and it runs with the caller's
+/// privileges, because the client could run the body itself. A historical read skips it for every
+/// direct call, even of a SECURITY DEFINER function.
 pub fn check_superseded_call(
     environment: &StatementEnvironment,
     routine: &Routine,

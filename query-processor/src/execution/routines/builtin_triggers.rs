@@ -65,7 +65,7 @@ pub fn run(
     Ok(Some(row))
 }
 
-/// The index in the row of the column `name` of the trigger's table. Fails if the column does not
+/// The position of the column `name` in a row of the trigger's table. Fails if the column does not
 /// exist, or if its type is not one of `types`.
 fn position(
     environment: &StatementEnvironment,

@@ -55,7 +55,7 @@ impl Call {
         apply_cast(&*self.environment(), &path, &value, -1, false).ok()
     }
 
-    /// Converts a record to the given field types. Missing fields are NULL, and surplus ones are
+    /// Converts a record to the given field types. Missing fields become NULL, and extra fields are
     /// dropped.
     pub(super) fn coerce_fields(
         &self,

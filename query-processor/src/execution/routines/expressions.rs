@@ -17,8 +17,8 @@ const ARRAY_APPEND: Oid = 378;
 #[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
-    /// Whether the expression is a call of `array_append` and evaluating it should return only the
-    /// element to append, not the whole array.
+    /// Whether evaluation returns only the element to append instead of the whole array. Set only
+    /// for a call of `array_append`.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
     /// The session's epoch for which `environment` is current.

@@ -99,7 +99,7 @@ fn execute(
         inner.inherit_view(environment);
     }
     // Whether the caller expects the result as separate columns. It does if the call has a column
-    // definition list, or is a call in FROM of a function with OUT parameters.
+    // definition list, or if the function has OUT parameters and is called in FROM.
     let wants_fields = match called.columns {
         [] => false,
         [only] => only.oid != routine.result,

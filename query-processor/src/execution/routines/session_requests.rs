@@ -27,8 +27,8 @@ pub struct FunctionChange {
     /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// The length, after the function's statement, of the transaction block's list of dropped
-    /// tables and indexes (kept as key prefixes).
+    /// The number of entries in the transaction block's list of dropped tables and indexes, after
+    /// the function's statement has run.
     pub drops: usize,
 }
 

@@ -193,8 +193,8 @@ impl Call {
         environment
     }
 
-    /// The environment for a CALL or DO inside this function. Within a block that has an exception
-    /// handler, it forbids COMMIT and ROLLBACK.
+    /// The environment for a CALL or DO inside this function. If the CALL or DO is in a block with
+    /// an exception handler, the environment forbids COMMIT and ROLLBACK.
     pub(super) fn for_nested_call(
         &self,
         environment: Arc<StatementEnvironment>,

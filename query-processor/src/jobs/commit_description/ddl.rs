@@ -52,8 +52,8 @@ enum Step {
     CreateRoutine,
     CreateTable,
     AlterColumn,
-    /// The first phase that is replayed after the transaction's row changes. The phases above it
-    /// are replayed before them.
+    /// The first phase that is replayed after the transaction's row changes. All earlier phases are
+    /// replayed before the row changes.
     Constrain,
     ForeignKey,
     CreateView,
@@ -83,8 +83,8 @@ struct Planner<'a> {
     /// Whether renamed objects first get temporary names, as they must when the commit swaps two
     /// names.
     reuses_names: bool,
-    /// Whether the commit being described is known to have truncated the table for which DDL is
-    /// currently generated.
+    /// Whether the commit is known to have truncated the current table, the one whose DDL is being
+    /// generated.
     is_truncated: bool,
     /// Whether the DDL emitted so far recreates the current object exactly as the commit defined
     /// it.
@@ -249,9 +249,9 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The object is in another database, so its DDL cannot be replayed. But this commit
-            // also changes a database itself, which already makes the replay fail, so do not add a
-            // second reason.
+            // The object is in another database, so its DDL cannot be replayed. Do not record that
+            // as a reason for the replay to fail, because there already is one: this commit also
+            // changes a database itself.
             continue;
         }
         if !planner.is_exact {
@@ -371,8 +371,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Emits the GRANT and REVOKE statements that turn the privileges `before` into `after`.
-    /// `column` is empty, or a column name in parentheses. `owners` is the old owner and the new
-    /// owner, who inherits the old owner's ACL entries.
+    /// `column` is empty, or a column name in parentheses. `owners` is the pair of old and new
+    /// owner. The new owner inherits the old owner's ACL entries.
     fn grants(
         &mut self,
         (object, column): (&str, &str),
@@ -413,8 +413,8 @@ impl<'a> Planner<'a> {
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
         let grants = defaults.filter(|one| one.kind == kind).flat_map(|one| &one.grants);
         let mut grantees: BTreeSet<Oid> = grants.map(|grant| grant.grantee).collect();
-        // Do not revoke from the owner, nor from PUBLIC on a function: they get their privileges
-        // even without ALTER DEFAULT PRIVILEGES.
+        // Do not revoke from the owner, and for a function do not revoke from PUBLIC. They have
+        // their privileges even without ALTER DEFAULT PRIVILEGES.
         grantees.retain(|&role| role != owner && (kind, role) != ('f', 0));
         if !grantees.is_empty() {
             let roles = list(grantees.into_iter().map(|role| new.role(role)));

@@ -35,14 +35,14 @@ pub struct Redefinition {
 pub struct History {
     rows: BTreeMap<Bytes, Bytes>,
     pub catalogs: Catalogs,
-    /// For each descriptor that a commit lost in the failover writes, the encoded value that it had
-    /// before the first lost commit.
+    /// The encoded descriptors as they were before the first commit that the failover lost. Only
+    /// descriptors that the lost commits write are included.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// The keys of the descriptors whose value is unknown at the lost commit that is being
-    /// described. For each of them, the value that a later commit writes is used instead.
+    /// The keys of the descriptors whose value at the current lost commit is unknown. The value
+    /// that a later commit writes is used in its place.
     unknown: HashSet<Bytes>,
-    /// The ids under which the rows are stored of the tables that the commits lost in the failover
-    /// define.
+    /// The table ids of the tables that the lost commits define. A lost commit is one that did not
+    /// reach the new primary before a failover.
     defined_tables: HashSet<TableId>,
 }
 
@@ -159,8 +159,8 @@ impl History {
         Ok(changes)
     }
 
-    /// Whether every descriptor is known as of the lost commit that is being described, so that
-    /// none had to be guessed.
+    /// Whether all descriptors are known exactly, without guessing, at the time of the lost commit
+    /// that is being described.
     pub fn is_exact(&self) -> bool {
         self.unknown.is_empty()
     }

@@ -1,5 +1,5 @@
-//! Finds the previous version of a row that was overwritten by a commit lost in a failover. The
-//! journals hold only the new version.
+//! Finds the version that a row had before a lost commit overwrote it. A lost commit is one that
+//! did not reach the new primary before a failover. The journals hold only the new version.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -16,11 +16,11 @@ use types::SqlResult;
 use super::spool::{Extent, Spool};
 use crate::services::Services;
 
-/// The maximum number of rows of tables without a primary key whose latest version is remembered in
-/// `OldRows::remembered`.
+/// The maximum number of rows in `OldRows::remembered`, which holds the latest row versions for
+/// tables without a primary key.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// The row id of a table without a primary key starts with a reading of the generating node's
-/// clock. This is the most by which that time can be ahead of the row's commit timestamp.
+/// In a table without a primary key, each row id starts with the clock time of the node that
+/// generated it. That time is at most this far ahead of the row's commit timestamp.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
@@ -38,9 +38,9 @@ pub struct OldRows {
     /// Set if storage still has all row versions since the *fork*, the last timestamp that the new
     /// primary received. The pin keeps them from being garbage-collected.
     pin: Option<SnapshotPin>,
-    /// For each row of a table without a primary key, the last version that the commits lost in the
-    /// failover wrote. The replay script stores such rows under new keys, so it must find them by
-    /// their values. Used only if storage no longer has the old versions (`pin` is `None`).
+    /// The latest version that the lost commits wrote of each row, for tables without a primary
+    /// key. The replay script inserts such rows under new keys, so it must find them by their
+    /// values. Used only if storage no longer has the old versions (`pin` is `None`).
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
@@ -77,8 +77,8 @@ impl OldRows {
         })
     }
 
-    /// Remembers the row that a lost commit wrote to a table without a primary key, so that a later
-    /// change of that row can identify it by its values.
+    /// Remembers a row that a lost commit wrote to a table without a primary key. If a later commit
+    /// changes the row, the replay script finds it by these values.
     pub fn written(&mut self, key: &[u8], row: Option<&[u8]>) -> SqlResult<()> {
         self.remembered.remove(key);
         let Some(row) = row.filter(|_| !self.storage_has_fork()) else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! Formats the names, values and definitions of one catalog as text, for describing lost commits.
+//! Formats the names, values and definitions of one catalog as text. Used to describe the commits
+//! that a failover lost.
 
 use std::sync::Arc;
 

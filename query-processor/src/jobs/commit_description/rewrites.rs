@@ -79,11 +79,13 @@ fn key_columns(table: &Relation) -> Vec<&Column> {
     columns.collect()
 }
 
-/// A lost table rewrite is replayed by replacing all of the table's rows. This builds the SQL that
-/// keeps the replay from discarding changes made on the new primary, for the case that the table's
-/// old rows are no longer known. Returns statements to run before the rows are replaced, and
-/// statements to run afterwards that fail if a key or a value has changed. If the table has no
-/// primary key, or the key's columns or types change, the key check compares only row counts.
+/// Builds the safety checks for replaying a lost table rewrite when the table's old rows are no
+/// longer known. The replay replaces all rows of the table, and must not discard changes made on
+/// the new primary.
+///
+/// Returns two pieces of SQL. The first runs before the rows are replaced. The second runs
+/// afterwards, and fails if a key or a value has changed. The key check compares only row counts if
+/// the table has no primary key, or if the key's columns or types change.
 ///
 /// A changed value comes either from the rewrite itself or from a write on the new primary. Only
 /// the operator can tell which, so the setting `replay.overwrite` disables the value check.

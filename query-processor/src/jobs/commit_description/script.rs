@@ -48,8 +48,8 @@ pub fn fail_if(condition: &str, message: &str) -> String {
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
 }
 
-/// Returns the SQL that disables, and the SQL that re-enables, those triggers of a table that fire
-/// even under `session_replication_role = replica`.
+/// Returns two pieces of SQL: one disables triggers of the table, and the other enables them again.
+/// They cover the triggers that fire even under `session_replication_role = replica`.
 pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     let (mut off, mut on) = (String::new(), String::new());
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
@@ -71,8 +71,8 @@ pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) 
     format!("pg_catalog.array_to_string(ARRAY[{values}]::text[], ',')")
 }
 
-/// Joins the values of `row` into the same string that the SQL of [`image_expression`] computes for
-/// such a row, so that the script can find the row by comparing the strings.
+/// Joins the values of `row` into one string. The SQL of [`image_expression`] computes the same
+/// string from a stored row, so the script can find the row by comparing the two.
 pub fn image_text(row: &Fields<'_>) -> String {
     let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
     Vec::from_iter(values).join(",")

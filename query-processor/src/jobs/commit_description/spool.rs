@@ -1,5 +1,5 @@
-//! A temporary file that holds rows of lost commits until they can be described, for example until
-//! their table's definition is known.
+//! A temporary file for the rows of commits that a failover lost. A row waits here until it can be
+//! described, for example until its table's definition is known.
 
 use std::path::Path;
 

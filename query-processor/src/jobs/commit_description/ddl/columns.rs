@@ -91,9 +91,9 @@ impl Planner<'_> {
                 (None, false) => {
                     let (mut text, mut added) =
                         (self.column_definition(after, new)?, as_defined(new));
-                    // Add the column with `missing`, the value that existing rows show for it, as
-                    // its default. That value may differ from the column's current default, which
-                    // `alter_column` sets afterwards.
+                    // Use `missing` as the default when adding the column, because that is the
+                    // value that existing rows have in it. The column's real default may differ;
+                    // `alter_column` sets it afterwards.
                     if let Some(bytes) =
                         new.missing.as_ref().filter(|_| new.generated == Generated::No)
                     {

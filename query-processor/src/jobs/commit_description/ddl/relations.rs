@@ -117,7 +117,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Emits CREATE TABLE for `after`. That statement covers only part of the table's definition,
-    /// so `created` is trimmed to the descriptor that the statement alone produces.
+    /// so this also removes from `created` everything that the statement does not create.
     fn create_table(&mut self, after: &Relation, created: &mut Relation) -> SqlResult<()> {
         let (name, scope) = (self.new.relation(after), self.new.scope(after));
         let mut text = format!("CREATE TABLE {name} ");
@@ -198,9 +198,9 @@ impl<'a> Planner<'a> {
         self.differences(before, after)
     }
 
-    /// Replays a table rewrite by deleting the table's old rows, which the rows in the commit then
-    /// replace. The script first runs a [check](rewrites), and fails if this would discard changes
-    /// made on the new primary.
+    /// Replays a table rewrite: deletes the table's old rows, so that the commit's rows replace
+    /// them. The script first runs a [check](rewrites), and fails if the deletion would discard
+    /// changes made on the new primary.
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -222,9 +222,10 @@ impl<'a> Planner<'a> {
             self.constraints(before, after);
             self.indexes(before, after);
             self.triggers(before, after);
-            // Partitions that this commit creates are replayed before this step, so they would miss
-            // the parent's new indexes, constraints and triggers. Mark the replay as inexact if the
-            // table has partitions and the number of any of these differs.
+            // New partitions are replayed before this step, so they would miss the indexes,
+            // constraints and triggers that this commit adds to their parent. So mark the replay as
+            // inexact if the table has partitions and its number of indexes, constraints or
+            // triggers has changed.
             let parts = |table: &Relation| {
                 (table.indexes.len(), table.constraints.len(), table.triggers.len())
             };

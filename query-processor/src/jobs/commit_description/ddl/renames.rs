@@ -29,8 +29,9 @@ fn names(object: &Descriptor) -> Vec<Name<'_>> {
     names
 }
 
-/// Whether the commit gives one object's name to another existing object, or both renames an object
-/// and moves it to another schema.
+/// Whether the replay of the commit needs temporary names. It does if the commit gives one object's
+/// name to another existing object. It also does if the commit both renames an object and moves it
+/// to another schema.
 pub fn reuses_names(changes: &[Redefinition]) -> bool {
     let (mut old, mut new) = (BTreeSet::new(), BTreeSet::new());
     for (before, after) in
@@ -49,8 +50,8 @@ pub fn reuses_names(changes: &[Redefinition]) -> bool {
 }
 
 impl Planner<'_> {
-    /// If the commit passes names between objects, as in a swap, emits a rename of one object to a
-    /// temporary name. Returns that name, which needs no quotes.
+    /// Emits a statement that gives an object a temporary name, if the commit gives one object's
+    /// name to another, as in a swap. Returns the temporary name, which needs no quotes.
     pub(super) fn vacate(
         &mut self,
         step: Step,
@@ -62,9 +63,9 @@ impl Planner<'_> {
         Some(name)
     }
 
-    /// If the commit passes names between objects, as in a swap, first renames a column or a
-    /// constraint to a temporary name, as [`Planner::vacate`] does for other objects. Returns the
-    /// quoted name from which the final rename starts.
+    /// Moves a column or constraint to a temporary name, if the commit gives one object's name to
+    /// another, as in a swap. [`Planner::vacate`] does this for other objects. Returns the quoted
+    /// name that the column or constraint has afterwards.
     pub(super) fn vacate_part(
         &mut self,
         table: Oid,
