@@ -97,8 +97,8 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// Returns without an RPC. The node does not need one, because the [`AsyncRequest::Reach`]
-    /// request that follows this call tells it that a transaction needs an up-to-date snapshot.
+    /// Returns without an RPC. This call is followed by an [`AsyncRequest::Reach`] request, which
+    /// already tells the node that a transaction needs an up-to-date snapshot.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }

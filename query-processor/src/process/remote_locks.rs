@@ -19,8 +19,8 @@ use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
 /// How often a waiter checks for an interrupt.
 const WAITING_TICK: Duration = Duration::from_millis(50);
 
-/// Forwards a query processor process's requests for row and table locks to its node, which routes
-/// them.
+/// Forwards requests for row and table locks from a query processor child process to its node,
+/// which routes them.
 pub struct RemoteRouter(pub Arc<RpcClient>);
 
 impl locks::Router for RemoteRouter {

@@ -32,8 +32,8 @@ struct Run {
     generation: u64,
     taken_at: Instant,
     /// The timestamp of the latest commit that this process knew of when it fetched the values. Any
-    /// later commit could be a `setval`, so the values are used only until the process learns of a
-    /// later commit.
+    /// later commit could be a `setval`, so the process stops using the values as soon as it learns
+    /// of one.
     changed_at: Timestamp,
 }
 

@@ -81,7 +81,8 @@ impl ReadStorage for RemoteStorage {
     }
 
     /// Does nothing, because the node already pins a snapshot for each session that it relays to
-    /// this process, from before the session's first statement until it is idle.
+    /// this process. The node holds that pin from before the session's first statement until the
+    /// session is idle.
     fn pin_snapshot(&self, _tau: Timestamp) -> SnapshotPin {
         SnapshotPin::new(|| {})
     }

@@ -267,9 +267,9 @@ impl RpcClient {
     }
 
     /// Sends a request to the node and blocks until the response arrives. `T` must be the response
-    /// type that the `Request` variant documents. One socket can fail while the others work, if the
-    /// node's thread that serves it fails, so a read-only request is retried once on another
-    /// socket.
+    /// type that the `Request` variant documents. A read-only request is retried once on another
+    /// socket. This can help because each socket is served by its own thread in the node, and one
+    /// such thread can fail alone.
     pub fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, NodeUnreachable> {
         let answered = self.try_call(request).or_else(|error| {
             tracing::warn!(%error, "lost an RPC connection to the node");

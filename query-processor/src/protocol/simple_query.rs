@@ -79,8 +79,8 @@ async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<(
     end_query_string(session).await
 }
 
-/// Sends a statement's notices and error, and returns whether the query string continues. An
-/// error that allows a retry is returned instead of sent.
+/// Sends a statement's notices and its error, if any. Returns whether to run the remaining
+/// statements of the query string. An error that allows a retry is returned instead of sent.
 async fn report_statement_end(
     session: &mut Session,
     result: SqlResult<()>,
@@ -181,8 +181,8 @@ pub async fn begin_statement(
     choose_age(session, statement).await
 }
 
-/// Runs `text` with the cached plan of a statement that differs only in constants. Returns
-/// `None` if it must be parsed normally.
+/// Runs `text` with the cached plan of a statement that differs only in constants. Returns `None`
+/// if `text` must be parsed normally.
 async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<()>> {
     if session.block.is_failed() {
         return None;

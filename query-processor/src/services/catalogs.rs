@@ -80,7 +80,7 @@ impl Services {
         self.catalog_of(database, self.storage.watermark())
     }
 
-    /// The catalog of a database as of `tau`, which storage has reached.
+    /// The catalog of a database as of `tau`. Storage must have reached `tau`.
     pub fn catalog_of(&self, database: Oid, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
         let changed = self.storage.catalog_changed_at();
         let is_wanted = |known: &Catalog| known.version == changed && known.database == database;

@@ -31,9 +31,8 @@ pub struct Claim {
 }
 
 /// Whether two concurrent transactions conflict if they use the same key with these conflict
-/// classes. This is stricter than an adjudicator for a read and a write: an adjudicator could order
-/// the writer after the reader, but the callers of this function cannot, so the two count as a
-/// conflict.
+/// classes. A read and a write count as a conflict here, which is stricter than in an adjudicator.
+/// An adjudicator could order the writer after the reader, but the callers of this function cannot.
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,
@@ -137,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spilled_write_or_lock_encoding_round_trips_and_rejects_truncation() {
+    fn encoding_of_spilled_writes_and_locks_round_trips_and_rejects_truncation() {
         for class in CLASSES {
             for write in [None, Some(None), Some(Some(Bytes::new())), Some(Some("value".into()))] {
                 let (claim, mut bytes) = (Claim { key: "key".into(), class, write }, Vec::new());

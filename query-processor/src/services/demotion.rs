@@ -51,8 +51,9 @@ impl Services {
         }
     }
 
-    /// Ends a session that requests an advisory lock after the cluster was demoted during the
-    /// session. Its client may have connected to this cluster because it was the primary.
+    /// Ends a session that requests an advisory lock if the cluster was demoted to a standby while
+    /// the session was open. The session's client may have connected to this cluster because it was
+    /// the primary.
     pub(crate) fn check_lock_role(&self, process_id: i32) -> SqlResult<()> {
         if !(self.node.is_standby() && self.registry.has_seen_demotion(process_id)) {
             return Ok(());

@@ -15,15 +15,16 @@ use crate::services::Services;
 /// How long a login waits for local storage to apply the commits of other nodes. It is longer than
 /// a Raft election takes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a login waits for storage to catch up, instead of `CATCH_UP_TIMEOUT`, if an earlier
-/// login's wait has failed and the watermark has not advanced since.
+/// A login uses this timeout instead of `CATCH_UP_TIMEOUT` if storage has stalled. Storage counts
+/// as stalled if an earlier login's wait for it has failed and the watermark has not advanced
+/// since.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Directory`] that reads the newest catalog.
 pub struct CatalogDirectory {
     services: Arc<Services>,
-    /// If a login's last wait for storage to catch up has failed, the watermark at the end of that
-    /// wait.
+    /// The watermark at the end of the most recent wait in which a login waited for storage to
+    /// catch up. Set only if that wait failed.
     stalled_at: Arc<Mutex<Option<Timestamp>>>,
 }
 

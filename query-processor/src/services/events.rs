@@ -24,7 +24,7 @@ const KEPT_EVENTS: usize = 10_000;
 const KEPT_MICROSECONDS: i64 = 90 * 24 * 3_600 * 1_000_000;
 /// The longest event description. Longer ones are truncated.
 const DESCRIPTION_BYTES: usize = 1_000;
-/// The most expired events that are deleted in one transaction.
+/// The maximum number of expired events that one transaction deletes.
 const EXPIRY_BATCH: usize = 1_000;
 
 /// The two parts of the event log. Each has its own size limit, so that the many DDL events of a

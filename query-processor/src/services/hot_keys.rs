@@ -14,8 +14,8 @@ use protocol::threshold::Threshold;
 
 /// How long a key counts as hot (contended) after the last conflict on it or wait for it.
 const HOT_FOR: Duration = Duration::from_secs(2);
-/// The maximum number of keys that are tracked as hot (contended). Writers do not queue for further
-/// contended keys; conflicts on them are detected only at COMMIT.
+/// The maximum number of keys that are tracked as hot (contended). For contended keys beyond this
+/// limit, writers do not queue, and conflicts are detected only at COMMIT.
 const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
 
 #[derive(Default)]

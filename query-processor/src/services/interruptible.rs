@@ -53,7 +53,8 @@ pub fn check_on_wake<T>(
     })
 }
 
-/// Awaits the outcome of a submitted commit until `check` reports an interrupt, like [`wait`].
+/// Like [`wait`], but awaits the outcome of a submitted commit. An interrupt that `check` reports
+/// can end the wait.
 pub async fn commit(
     mut acknowledgement: Acknowledgement,
     check: impl Fn() -> SqlResult<()>,

@@ -218,9 +218,9 @@ impl Services {
     }
 }
 
-/// The key that makes the garbage collection of the key prefix `rows` conflict with the transaction
-/// that committed those rows ahead. The garbage collector and that transaction both lock this key
-/// when they commit.
+/// The key that both the garbage collector and a transaction lock when they commit: the collector
+/// when it deletes the rows under the key prefix `rows`, and the transaction if it has committed
+/// those rows ahead. This makes the two conflict.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
     [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }

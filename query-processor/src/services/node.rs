@@ -19,7 +19,7 @@ pub struct ProcessorConfig {
     pub transaction_age: Duration,
     /// How long unpinned row versions are kept.
     pub version_retention: Duration,
-    /// How long the commit of a large transaction may make no progress. After that, any node may
+    /// How long the commit of a large transaction may go without progress. After that, any node may
     /// complete or abort it.
     pub staged_commit_lease: Duration,
     /// How long a table lock lease lasts after a renewal. Other nodes ignore a lease of 20 seconds
@@ -57,8 +57,8 @@ pub struct Start {
 
 /// The query processor's interface to its node.
 pub trait NodeView: Send + Sync {
-    /// Returns the node's id and a number that identifies this run of its process, and that changes
-    /// with each restart. Called only in the node's own process.
+    /// Returns the node's id and a number that changes each time the node's process restarts.
+    /// Called only in the node's own process.
     fn start(&self) -> Start {
         Start { node: self.number(), number: 0 }
     }
@@ -110,9 +110,9 @@ pub trait NodeView: Send + Sync {
         1
     }
 
-    /// Tells the node that a transaction needs an up-to-date snapshot, so that the node requests
-    /// closed timestamps in advance for the next such transaction. Returns the oldest snapshot that
-    /// the adjudicators would still accept for a commit.
+    /// Tells the node that a transaction needs an up-to-date snapshot. The node then requests
+    /// closed timestamps in advance, so that they are ready for the next such transaction. Returns
+    /// the oldest snapshot that the adjudicators would still accept for a commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }

@@ -39,8 +39,8 @@ use crate::wire::Notification;
 
 /// How often storage is polled for the notifications of other nodes.
 const POLL: Duration = Duration::from_millis(50);
-/// The longest time between the generation of a notification row's key and its commit becoming
-/// visible. A commit that is not visible by then never will be.
+/// A commit with notifications becomes visible within this time after the key of its notification
+/// row was generated, or it never becomes visible.
 const WINDOW: Duration = Duration::from_secs(60);
 /// How long notification rows are retained.
 const KEPT: Duration = Duration::from_secs(180);

@@ -12,9 +12,8 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// A scan reads more rows from storage at once than it needs, to make up for stored rows that
-/// pending writes have deleted. This is the largest size to which it increases a read for that
-/// reason.
+/// When pending writes have deleted stored rows, a scan makes up for them by reading more rows from
+/// storage at a time. It increases the read size up to this many rows.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;

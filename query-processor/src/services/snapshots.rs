@@ -16,8 +16,7 @@ use crate::services::{Services, micros_of};
 /// How long a transaction waits at its start for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// While waiting for a timestamp to be in the past, how often to check whether the clock has been
-/// recalibrated.
+/// How often a wait for a timestamp to pass checks whether the clock has been recalibrated.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
 /// How recent a transaction's snapshot must be: current, at most a given time old, or at a fixed
@@ -45,9 +44,9 @@ impl Services {
         Ok(snapshot)
     }
 
-    /// Fails if, at `snapshot`, the cluster was a standby that was still copying the primary's rows
-    /// (seeding), because its rows are inconsistent then. While it seeds, the replication table has
-    /// a row with an empty name.
+    /// Fails if the cluster was seeding at `snapshot`, because its rows are inconsistent then.
+    /// Seeding is the phase in which a standby copies the primary's rows. During that phase, the
+    /// replication table has a row with an empty name.
     fn check_not_seeding(&self, snapshot: Timestamp) -> SqlResult<()> {
         match self.storage.get(&prefix(REPLICATION_TABLE, PRIMARY_INDEX), snapshot) {
             // Ignore `TooOld` here, because the caller reports a snapshot that is too old with a
@@ -165,12 +164,12 @@ impl Services {
         Err(errors::no_fresh_snapshot())
     }
 
-    /// Waits until every commit in a snapshot is certainly in the past. This must precede any
-    /// result from the snapshot.
+    /// Waits until every commit in a snapshot is certainly in the past. This must happen before any
+    /// result from the snapshot is returned.
     ///
-    /// A cluster's watermark comes from closed timestamps and may be ahead of the true time, as may
-    /// an unacknowledged commit below it. If a client saw such a commit, a later transaction on a
-    /// node with a slower clock could get a snapshot without it.
+    /// A cluster's watermark comes from closed timestamps and may be ahead of the true time. So may
+    /// an unacknowledged commit below the watermark. If a client saw such a commit, a later
+    /// transaction on a node with a slower clock could get a snapshot without it.
     pub async fn wait_until_past(&self, snapshot: Timestamp) {
         if !self.node.others_commit() {
             return;

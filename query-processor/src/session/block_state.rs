@@ -1,5 +1,5 @@
-//! Tracks a session's open transaction block, and the timestamp of its last commit, which its next
-//! snapshot must include.
+//! Tracks a session's open transaction block and the timestamp of the session's last commit. The
+//! session's next snapshot must include that commit.
 
 use std::sync::Arc;
 
@@ -122,9 +122,9 @@ impl BlockState {
         self.last_commit = self.last_commit.max(tau);
     }
 
-    /// Whether the open transaction must catch up before its next statement. Under READ COMMITTED
-    /// it must catch up with all commits; otherwise only with those of the sessions that previously
-    /// held its advisory locks.
+    /// Whether the open transaction must try to advance its snapshot before its next statement.
+    /// Under READ COMMITTED the snapshot must include all commits. At other levels it must include
+    /// the commits of the sessions that held the transaction's advisory locks earlier.
     pub fn is_snapshot_behind(&self) -> bool {
         self.transaction().is_some_and(|open| match open.is_read_committed() {
             true => !self.is_snapshot_current,

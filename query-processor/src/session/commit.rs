@@ -73,8 +73,8 @@ pub fn roll_back(session: &mut Session) {
         .increment(1);
 }
 
-/// Commits the open block. After an error it is rolled back, except that 08007 leaves the
-/// outcome unknown.
+/// Commits the open transaction block. On an error the transaction is rolled back, unless the error
+/// is SQLSTATE 08007, which means that the outcome is unknown.
 pub async fn commit(session: &mut Session) -> SqlResult<()> {
     let listening = begin_listening(&session.services, &session.cell, &mut session.block);
     let is_cluster_wide = must_reach_all_nodes(&session.services, &session.block);

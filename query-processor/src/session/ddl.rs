@@ -1,5 +1,5 @@
-//! Applies evaluated DDL to the session's transaction, and the ON COMMIT actions of temporary
-//! tables.
+//! Applies the effects of a DDL statement to the session's transaction. Also runs the ON COMMIT
+//! actions of temporary tables.
 
 use std::sync::Arc;
 

@@ -181,9 +181,9 @@ pub async fn start_plan(
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);
-    // Record reads, so that the snapshot can move forward after a lock wait if they are unchanged.
-    // Skip this for a trivial statement that is alone in its query string, because it takes no
-    // lock.
+    // Record the statement's reads. After a lock wait, the snapshot can then advance if the rows
+    // that were read are unchanged. Skip this for a trivial statement that is alone in its query
+    // string, because such a statement takes no lock.
     if !plan.is_trivial || session.simple_query.is_multi_statement() {
         environment.transaction.track_reads();
     }

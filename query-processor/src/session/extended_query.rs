@@ -28,7 +28,8 @@ impl ExtendedQueryState {
         self.environment.as_ref().map(|environment| environment.times.statement())
     }
 
-    /// Passes `result` through. For an error, remembers `text`, which its position refers to.
+    /// Returns `result` unchanged. If it is an error, remembers the SQL `text` that the error's
+    /// position refers to.
     pub fn locate_error<T>(&mut self, result: SqlResult<T>, text: &Arc<str>) -> SqlResult<T> {
         if result.is_err() {
             self.error_text = Some(Arc::clone(text));

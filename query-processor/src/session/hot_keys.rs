@@ -14,8 +14,8 @@ use crate::session::portal::Running;
 use crate::session::retry::RetryState;
 use crate::transaction::read_set::Comparison;
 
-/// The maximum number of contended keys for whose row locks one statement queues. After that, the
-/// statement runs without queueing.
+/// One statement queues for the row locks of at most this many contended keys. After that, it runs
+/// without queueing.
 const MAXIMUM_PERMITS: usize = 16;
 
 /// Runs a DML statement while some keys are hot (contended). Whenever the statement is about to

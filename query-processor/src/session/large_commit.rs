@@ -49,10 +49,10 @@ pub async fn check_not_reclaimed(
     probe: CommitRequest,
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
-    // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks it for
-    // conflicts in storage instead. That check notices the garbage collector's deletions only if
-    // all nodes record what their commits locked. They do if `may_spill` is true; otherwise use a
-    // plain commit.
+    // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks for
+    // conflicts by reading storage instead. That check notices the garbage collector's deletions
+    // only if all nodes record what their commits locked, which `may_spill` guarantees. So use a
+    // plain commit if `may_spill` is false.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),
@@ -111,9 +111,9 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// Collects what is needed to check the request for conflicts in storage, in case its snapshot is
-/// too old for the adjudicators. Returns `None` if that check is impossible, because some node may
-/// not record what its commits locked.
+/// Collects the data that is needed to check the request for conflicts by reading storage. That
+/// check is used if the request's snapshot is too old for the adjudicators. Returns `None` if the
+/// check is impossible, because some node might not record what its commits locked.
 pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,

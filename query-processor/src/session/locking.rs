@@ -38,9 +38,9 @@ use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
-/// The maximum number of keys and ranges that COMMIT of a READ COMMITTED transaction checks for
-/// conflicts directly on the connection task. With more, or if the transaction is at least a second
-/// old, or if storage is remote, the check runs on a worker thread.
+/// At COMMIT, a READ COMMITTED transaction is checked for conflicts directly on the connection task
+/// if it has at most this many keys and ranges. The check runs on a worker thread if there are
+/// more, if the transaction is at least a second old, or if storage is remote.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 /// Gives a READ COMMITTED transaction a snapshot with everything that was acknowledged so far.
@@ -99,10 +99,10 @@ pub async fn catch_up_statement(
     replace_environment(session, environment).await.map(Some)
 }
 
-/// Advances the snapshot of a REPEATABLE READ or SERIALIZABLE transaction past concurrent DDL on a
-/// table that it is about to write; otherwise its COMMIT would conflict with that DDL. Returns the
-/// new environment, or `None` if the transaction has already written, or has read something that
-/// has changed.
+/// Advances the snapshot of a REPEATABLE READ or SERIALIZABLE transaction if concurrent DDL has
+/// changed a table that the transaction is about to write. Otherwise its COMMIT would conflict with
+/// that DDL. Returns the new environment, or `None` if the transaction has already written, or has
+/// read something that has changed.
 async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,
@@ -242,9 +242,9 @@ pub async fn lock_for_ddl(
     lock_relations(session, environment, &relations, Wait::Queue).await
 }
 
-/// Checks a READ COMMITTED transaction for conflicts with the commits between each statement's
-/// snapshot and its last snapshot. The adjudicators check for conflicts after the last snapshot, at
-/// commit.
+/// Checks a READ COMMITTED transaction for conflicts. For each statement, the check covers the
+/// commits between that statement's snapshot and the transaction's last snapshot. The adjudicators
+/// check the commits after the last snapshot, at COMMIT.
 pub(super) async fn validate_statements(
     session: &mut Session,
     transaction: &Arc<Transaction>,

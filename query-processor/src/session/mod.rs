@@ -212,8 +212,8 @@ impl Session {
         self.governor.restart(timeout);
     }
 
-    /// Whether other statements can share the transaction: after BEGIN, in a query string or in a
-    /// function.
+    /// Whether other statements can share the running statement's transaction. They can after
+    /// BEGIN, in a query string with several statements, and inside a function.
     pub fn in_transaction_block(&self) -> bool {
         self.block.is_explicit()
             || self.simple_query.is_multi_statement()

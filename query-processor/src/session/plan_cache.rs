@@ -25,7 +25,8 @@ pub struct PlanCache(HashMap<Pattern, Entry>);
 
 enum Entry {
     SeenOnce,
-    /// The constants matter for the plan, or cannot be parameters.
+    /// The statement's plan depends on the values of its constants, or the constants cannot be
+    /// replaced with parameters.
     Uncacheable,
     Planned(Arc<Prepared>),
 }

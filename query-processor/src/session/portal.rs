@@ -184,8 +184,8 @@ pub struct CursorRows {
     pub hold: bool,
     /// Whether the transaction that declared the cursor has committed.
     pub committed: bool,
-    /// Whether rows that the cursor has passed may be evicted. True if the cursor has neither
-    /// SCROLL nor WITH HOLD.
+    /// Whether rows may be evicted once the cursor has moved past them. True if the cursor has
+    /// neither SCROLL nor WITH HOLD.
     pub is_window: bool,
     /// The number of rows before `rows` that were evicted from the buffer.
     pub evicted: i64,

@@ -26,8 +26,8 @@ use crate::session::client::Client;
 /// the row lock of the key that conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// The cost of an ordinary retry in the retry budget. A retry caused by concurrent DDL costs only
-/// 1, because each migration in a series may abort the same writer once.
+/// How much of the retry budget an ordinary retry uses up. A retry caused by concurrent DDL costs
+/// only 1, because each migration in a series may abort the same writer once.
 const DDL_RETRIES: u32 = 10;
 
 /// The budget for the automatic retries of one transaction. Each retry uses up the amount that
@@ -119,8 +119,8 @@ impl RetryState {
         self.ddl_locks = Some((ids, Instant::now()));
     }
 
-    /// If the session's DDL was rejected recently, takes the ids of the table locks that it needed.
-    /// The retried transaction leases these locks before it reads anything.
+    /// If the session's DDL was rejected recently, takes the ids of the table locks that the DDL
+    /// needed. The retried transaction takes a DDL lease on these ids before it reads anything.
     pub fn take_ddl_locks(&mut self) -> Option<BTreeSet<TableId>> {
         let (ids, rejected_at) = self.ddl_locks.take()?;
         (rejected_at.elapsed() < DDL_RETRY_WINDOW).then_some(ids)

@@ -46,7 +46,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && !session.portals.has_running()
     {
         // LOCK TABLE has requested a refresh. Advance the snapshot to include the commits of the
-        // lock's previous holders, unless they changed something that this transaction has read.
+        // lock's previous holders, unless those commits changed something that this transaction has
+        // read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
     }
@@ -125,9 +126,9 @@ fn new_environment(
 ) -> SqlResult<Arc<StatementEnvironment>> {
     let (services, cell) = (Arc::clone(&session.services), Arc::clone(&session.cell));
     let block = session.block.get_mut().expect("a block is open");
-    // Reload the privileges, so that the statement sees recent GRANTs and REVOKEs. Skip this if the
-    // snapshot was just taken and is not a historical or stale one, because it then already
-    // includes them.
+    // Reload the privileges, so that the statement sees recent GRANTs and REVOKEs. Skip this if a
+    // current snapshot was just taken, because it already includes them. A historical or stale
+    // snapshot might not.
     if !is_first || block.age() != Age::Now {
         block.refresh_privileges(&services)?;
     }
@@ -168,8 +169,8 @@ pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool 
     block.get().is_some_and(|block| !block.defines_temporary()) && !portals.has_running()
 }
 
-/// Whether a failed statement may be retried because its snapshot was too old to include the
-/// commits of earlier holders of its advisory locks.
+/// Whether a statement may be retried because it failed on an outdated snapshot. Such a snapshot
+/// lacks the commits of the sessions that held the transaction's advisory locks earlier.
 pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
     let transaction = session.block.transaction();
     may_retry_after(&session.cell, &session.client, error)
@@ -182,10 +183,10 @@ pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironme
     environment.catalog_pin.set_free(!functions.is_active());
 }
 
-/// After the transaction has taken advisory locks, advances its snapshot to include the commits of
-/// the locks' previous holders. If the snapshot cannot advance, later reads are checked against
-/// those commits instead. Under READ COMMITTED, it advances the snapshot to include all commits.
-/// The caller must ensure that no running statement uses a relation.
+/// Advances the transaction's snapshot after it has taken advisory locks, so that the snapshot
+/// includes the commits of the locks' previous holders. If the snapshot cannot advance, later reads
+/// are checked against those commits instead. Under READ COMMITTED, the snapshot advances to
+/// include all commits. The caller must ensure that no running statement uses a relation.
 pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
     let Some((transaction, catalog)) =
         session.block.transaction().cloned().zip(session.block.catalog().cloned())

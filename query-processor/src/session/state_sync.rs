@@ -69,9 +69,10 @@ pub fn assume_state_reported(session: &mut Session) {
     }
 }
 
-/// Whether all of the session's temporary tables have been reported to the node, which then
-/// discards their rows itself. A query processor process must leave that to the node, because it
-/// cannot tell whether a session is ending or moving to another process.
+/// Whether all of the session's temporary tables have been reported to the node. If so, the node
+/// discards their rows when the session ends. A query processor child process must leave that to
+/// the node, because the process cannot tell whether a session is ending or moving to another
+/// process.
 pub fn node_tracks_temporary_tables(session: &Session) -> bool {
     let is_current =
         |reporter: &StateReporter| session.cell.temporary.since(reporter.temporary).1.is_none();
@@ -140,8 +141,8 @@ pub struct StateUpdate {
     pub last_statement: Option<LastStatement>,
 }
 
-/// The change of a WITH HOLD cursor in a state report. The first report sends the cursor with its
-/// rows; later ones send only its position.
+/// How a WITH HOLD cursor has changed, as part of a session state report to the node. The first
+/// report sends the cursor with its rows; later ones send only its position.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CursorUpdate {
     Declared(Box<HeldCursor>),
@@ -194,9 +195,9 @@ impl StateUpdate {
     }
 }
 
-/// State shared between a session and the session's connection to the node. The session puts its
-/// state updates here for the connection to send, and reads from here how many bytes the connection
-/// has received.
+/// State shared between a session and its connection to the node. The session stores its state
+/// updates here, and the connection sends them. The session also reads here how many bytes the
+/// connection has received.
 #[derive(Default)]
 pub struct Slot(Mutex<Inner>);
 

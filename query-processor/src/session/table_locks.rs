@@ -103,8 +103,7 @@ pub async fn lease_tables(
     lease_ids(session, environment, ids, wait).await
 }
 
-/// Like [`lease_tables`], takes a DDL lease (an expiring lock that makes writers wait at COMMIT),
-/// but is given the tables' lock ids.
+/// Takes a DDL lease like [`lease_tables`], but the caller identifies the tables by their lock ids.
 pub async fn lease_ids(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -170,9 +169,8 @@ fn can_restart(
         && !portals.has_running()
 }
 
-/// Whether DDL in a locking-mode transaction should also take a DDL lease, the expiring table lock
-/// that optimistic writers wait for. That is the case if such writers would otherwise be likely to
-/// abort it.
+/// Whether DDL in a locking-mode transaction should also take a DDL lease, which makes optimistic
+/// writers wait. It should if those writers would otherwise be likely to abort the DDL.
 pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
     transaction.is_locking()
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
@@ -191,9 +189,8 @@ pub async fn order_against_ddl(
         return Ok(());
     }
     metrics::counter!("quorate_table_lock_waits_total").increment(1);
-    // Release the row locks that were taken on contended keys before waiting for another
-    // transaction's DDL lease (its expiring table lock). The lease's holder may be queued for those
-    // keys, which would be a deadlock.
+    // Before waiting for another transaction's DDL lease, release the row locks on contended keys.
+    // The lease's holder may be queued for those locks, which would be a deadlock.
     transaction.locks.release_permits();
     let environment = Box::pin(statement_environment(session)).await?;
     let mut poller = Poller::new(&environment);
@@ -203,8 +200,8 @@ pub async fn order_against_ddl(
     Ok(())
 }
 
-/// Records in `retry` why a commit was refused, for the transaction's retry. Returns `error`, with
-/// a hint added if the transaction's DDL lost a conflict.
+/// Records in `retry` why a commit was refused, for use when the transaction is retried. Returns
+/// `error`, with a hint added if the transaction's DDL lost a conflict.
 pub fn note_refusal(
     block: &BlockState,
     retry: &mut RetryState,
@@ -262,10 +259,10 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     }
 }
 
-/// Commits a transaction that writes no rows but conflicts, like DDL, with concurrent users of the
-/// table lock ids `ids`. The caller has a DDL lease (an expiring lock) on these ids; after this
-/// commit, only transactions whose snapshot includes the lease can commit on those tables. Returns
-/// the commit timestamp, or `None` if every attempt fails.
+/// Commits a transaction that writes no rows, but conflicts like DDL with the concurrent users of
+/// the tables whose lock ids are `ids`. The caller must hold a DDL lease on these ids. After this
+/// commit, a transaction can commit on those tables only if its snapshot includes the lease.
+/// Returns the commit timestamp, or `None` if every attempt fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
@@ -280,9 +277,9 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
 /// `ids`. The same commit also checks that the catalog and everything this transaction has read are
 /// unchanged; if not, the result is `None`.
 ///
-/// Both must happen in one commit. If the writers were aborted by a separate commit, and this
-/// transaction's snapshot could not then advance past it, that commit would abort this transaction
-/// too.
+/// The abort and the check must happen in one commit. A separate commit that aborts the writers
+/// would also abort this transaction, unless this transaction's snapshot could advance past that
+/// commit.
 async fn validating_barrier(
     environment: &StatementEnvironment,
     ids: &BTreeSet<TableId>,
@@ -291,8 +288,8 @@ async fn validating_barrier(
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
         // The refusal means that this snapshot already conflicts with an earlier DDL transaction.
-        // So it does no further harm to use two commits: one that aborts the concurrent writers,
-        // and then one that checks that this transaction's reads are unchanged.
+        // So it does no further harm to use two commits. The first aborts the concurrent writers.
+        // The second checks that this transaction's reads are unchanged.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

@@ -16,7 +16,7 @@ const fn setting(
     Setting { name, kind, context, effect, unit, default, category }
 }
 
-/// All built-in settings, sorted by name in the order in which PostgreSQL shows them.
+/// All built-in settings, sorted by name as PostgreSQL sorts them.
 #[rustfmt::skip]
 pub const SETTINGS: &[Setting] = &[
     setting("DateStyle", Kind::Text, Context::User, Effect::Applied, "", "ISO, MDY", "Client Connection Defaults / Locale and Formatting"),

@@ -49,7 +49,8 @@ fn schema_use(mode: LockMode, table: TableId) -> Option<SchemaUse> {
     })
 }
 
-/// The privileges, as ACL letters, of which a role needs at least one to lock a table in `mode`.
+/// The privileges, as ACL letters, that allow a role to lock a table in `mode`. Any one of them is
+/// enough.
 fn privileges(mode: LockMode) -> &'static str {
     match mode {
         LockMode::AccessShare => "rawdD",
@@ -181,9 +182,9 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
 }
 
 /// Adds the conflict checks with which COMMIT enforces LOCK TABLE in SHARE or SHARE UPDATE
-/// EXCLUSIVE mode. Unlike DDL, these locks must not count as a change of the table's definition.
-/// That would abort other holders of a SHARE lock, and writers that a SHARE UPDATE EXCLUSIVE lock
-/// allows.
+/// EXCLUSIVE mode. Unlike DDL, these locks must not count as a change of the table's definition. If
+/// they did, they would abort transactions that they should allow: other holders of a SHARE lock,
+/// and writers that run alongside a SHARE UPDATE EXCLUSIVE lock.
 fn claim_without_excluding(
     environment: &StatementEnvironment,
     relations: &[Arc<Relation>],

@@ -135,7 +135,8 @@ pub fn jobs_for(
             .any(|index| index.is_vector() && jobs.iter().any(|job| job.object == index.oid)),
         _ => false,
     });
-    // Use no job for a change to a table and its descendants, because that change must be atomic.
+    // Use no background job if the DDL changes both a table and its descendants, because that
+    // change must be atomic.
     let has_descendants = effects.changes.iter().any(|change| match change {
         DescriptorChange::Put(Descriptor::Relation(relation)) => {
             relation.is_partitioned() || relation.has_children() && effects.changes.len() > 1

@@ -132,7 +132,8 @@ pub fn set_identity(
     Ok(true)
 }
 
-/// Whether the role that runs the statement, which may be the owner of a function, is a superuser.
+/// Whether the statement runs with the rights of a superuser. Inside a function, the role that
+/// counts may be the function's owner.
 fn acts_as_superuser(session: &Session) -> bool {
     let role =
         session.functions.role().map_or_else(|| session.cell.current_user().0, |role| role.0);

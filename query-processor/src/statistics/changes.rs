@@ -53,7 +53,8 @@ impl ChangeCounts {
         self.changes.get(&table).map_or(0, |rows| *rows)
     }
 
-    /// Subtracts the `rows` changes that an ANALYZE has covered.
+    /// Subtracts `rows` from the table's count of changes, because an ANALYZE has covered that many
+    /// changes.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
         self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));
     }

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn n_distinct_scales_a_unique_sample_to_the_table() {
+    fn n_distinct_equals_the_table_row_count_if_all_sampled_values_differ() {
         let pairs: Vec<(i32, i32)> = (0..100).map(|i| (i, i)).collect();
         let (groups, _) = groups(&pairs);
         assert!((groups[3].estimated(100.0) - 100.0).abs() < 1e-9);

@@ -72,8 +72,8 @@ impl TableGrowth {
     /// Records the number of rows that a full scan read.
     pub fn note_scanned(&self, table: Table, rows: i64) {
         self.with(table, |growth| {
-            // Skip the table if no statement on it was planned since the last ANALYZE, because
-            // `growth.analyzed` (the row count from the statistics) is not set then.
+            // Skip the table if no statement on it was planned since the last ANALYZE. In that case
+            // `growth.analyzed`, the row count from the statistics, is not set.
             if growth.outdated_at.load(Ordering::Relaxed) != NO_PLAN {
                 let added = rows - growth.analyzed.load(Ordering::Relaxed);
                 growth.added.fetch_max(added, Ordering::Relaxed);

@@ -85,8 +85,8 @@ impl Sample {
             .then(|| extended::gather_expression(object, position, &rows, self.seen)))
     }
 
-    /// Computes the column statistics and the extended statistics. A statistics object whose target
-    /// is zero keeps its values from `before`.
+    /// Computes the column statistics and the extended statistics. An extended statistics object
+    /// whose statistics target is zero is not recomputed, and keeps its values from `before`.
     pub fn statistics(
         &self,
         relation: &Relation,

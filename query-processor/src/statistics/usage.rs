@@ -225,7 +225,7 @@ impl Usage {
         Arc::clone(&self.databases.entry(database).or_default())
     }
 
-    /// Returns and resets the counts since the last call, which the caller sends to the node.
+    /// Returns the counts since the last call, and resets them. The caller sends them to the node.
     pub fn take(&self) -> Counted {
         let statements = self.statements.iter().filter_map(|one| {
             let times = std::mem::take(&mut *one.value().0.lock());
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn statistics_from_a_query_processor_process_are_counted_once() {
+    fn usage_counters_sent_by_a_child_process_are_not_counted_twice() {
         let (child, node) = (Usage::default(), Usage::default());
         let counters = child.counters(10, 5, "select 1");
         for _ in 0..3 {

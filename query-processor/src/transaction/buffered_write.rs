@@ -9,8 +9,9 @@ use protocol::transaction::{ConflictClass, Delta};
 pub struct BufferedWrite {
     pub value: Option<Bytes>,
     pub class: Option<ConflictClass>,
-    /// Not empty if the transaction has only incremented the row's counters. `value` is then the
-    /// row as the transaction itself reads it.
+    /// The increments to the row's counters. The list is empty unless these are the transaction's
+    /// only changes to the row. If it is not empty, `value` is the row as the transaction itself
+    /// reads it.
     pub deltas: Vec<Delta>,
 }
 

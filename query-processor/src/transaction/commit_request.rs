@@ -24,8 +24,9 @@ impl Transaction {
         self.inner.lock().probes.clone()
     }
 
-    /// Moves the transaction's writes and conflict checks into a commit request, except those
-    /// already staged as a large transaction. The caller must ensure that no statement is running.
+    /// Moves the transaction's writes and conflict checks into a commit request. Those that were
+    /// already staged for a large transaction are left out. The caller must ensure that no
+    /// statement is running.
     pub fn commit_request(&self) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;

@@ -16,8 +16,8 @@ use crate::transaction::held_locks::LockMark;
 use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
 use crate::transaction::{Inner, Mark, Transaction};
 
-/// A saved position in the transaction's list of row locks, and in its READ COMMITTED
-/// conflict-check records, to which a rollback can return.
+/// A point to which a rollback can return. It holds a position in the transaction's list of row
+/// locks, and a position in the records that READ COMMITTED keeps for its conflict checks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConcurrencyMark {
     locks: LockMark,
@@ -55,8 +55,8 @@ impl Transaction {
             || self.is_locking && level.starts_with("read ") != self.is_read_committed()
     }
 
-    /// The timestamps from which COMMIT checks each key, range and table for conflicts. `None`
-    /// unless the transaction is READ COMMITTED.
+    /// For each key, range and table, the timestamp from which COMMIT checks it for conflicts.
+    /// `None` unless the transaction is READ COMMITTED.
     pub(crate) fn timestamps(&self) -> Option<MutexGuard<'_, ReadTimestamps>> {
         self.timestamps.as_ref().map(|timestamps| timestamps.lock())
     }

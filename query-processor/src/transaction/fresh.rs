@@ -114,9 +114,9 @@ impl Fresh {
         Some(tau.max(creation.snapshot))
     }
 
-    /// Whether the row `key` was inserted and committed ahead by a statement whose nesting depth
-    /// satisfies `is_wanted`. Only writes from step `since` on count; steps are like PostgreSQL's
-    /// command ids.
+    /// Whether the row `key` was inserted and committed ahead in step `since` or later, by a
+    /// statement whose nesting depth satisfies `is_wanted`. Steps are like PostgreSQL's command
+    /// ids.
     pub fn was_written(
         &self,
         storage: &dyn ReadStorage,
@@ -162,9 +162,10 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Removes from the write set the running statement's inserts into tables that this transaction
-    /// created, if they amount to `at_least` bytes. Returns the request that commits them ahead.
-    /// Keys that the transaction has written before stay in the write set.
+    /// Takes the running statement's inserts into tables that this transaction created, and returns
+    /// the request that commits them ahead. The inserts are removed from the write set, but only if
+    /// they amount to `at_least` bytes or more. Keys that the transaction has written before stay
+    /// in the write set.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -221,10 +222,10 @@ impl Transaction {
         }
     }
 
-    /// Builds a commit request without writes that tests whether the rows that this transaction
-    /// committed ahead still exist. The request is refused if the garbage collector has deleted any
-    /// of them since the first batch. Returns `None` if the final commit, with the snapshot
-    /// `tau_start`, checks that whole interval itself.
+    /// Builds a commit request without writes. Its purpose is to test that the rows which this
+    /// transaction committed ahead still exist: the request is refused if the garbage collector has
+    /// deleted any of them since the first batch. Returns `None` if no such test is needed, because
+    /// the final commit, whose snapshot is `tau_start`, checks the same time interval.
     pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
         let inner = self.inner.lock();
         let since = inner.fresh.batches.first()?.first;
@@ -235,12 +236,12 @@ impl Transaction {
         (since < tau_start && !probe.checks.is_empty()).then_some(probe)
     }
 
-    /// Declares a table that no other transaction can see before this one commits.
+    /// Declares a table that no other transaction can see until this transaction commits.
     pub fn add_fresh_table(&self, table: TableId) {
         self.add_fresh(table.0.to_be_bytes().to_vec());
     }
 
-    /// Declares an index that no other transaction can see before this one commits.
+    /// Declares an index that no other transaction can see until this transaction commits.
     pub fn add_fresh_index(&self, table: TableId, number: u16) {
         self.add_fresh(protocol::key::prefix(table, number).to_vec());
     }
@@ -264,8 +265,9 @@ impl Transaction {
         self.inner.lock().fresh.flushed.clone()
     }
 
-    /// The key prefixes that hold rows committed ahead, but whose table or index was rolled back by
-    /// a PL/pgSQL exception handler. Those rows are garbage even if the transaction commits.
+    /// The key prefixes of tables and indexes that hold rows committed ahead, but whose creation
+    /// was rolled back by a PL/pgSQL exception handler. Those rows are garbage even if the
+    /// transaction commits.
     pub fn abandoned_prefixes(&self) -> Vec<Vec<u8>> {
         let inner = self.inner.lock();
         let Fresh { created, flushed, .. } = &inner.fresh;

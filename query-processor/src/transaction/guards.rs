@@ -59,9 +59,10 @@ impl Guards {
         self.all.push(guard);
     }
 
-    /// Merges the ranges checked by exclusion constraints that have the same `floor` (the lowest
-    /// key that could conflict). In locking mode, one lock covers all ranges with the same `floor`,
-    /// so the merged range causes no additional conflict with transactions in that mode.
+    /// Merges the ranges that exclusion constraints have checked, if they have the same `floor`
+    /// (the lowest key that could conflict). In locking mode, one lock covers all ranges with the
+    /// same `floor`, so the merged range causes no additional conflict with transactions in that
+    /// mode.
     fn merge_gaps(&mut self) {
         self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
         self.all.dedup_by(|next, kept| {
@@ -129,9 +130,9 @@ impl Transaction {
         inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
     }
 
-    /// Makes COMMIT check `gaps` for concurrent writes. These are index ranges of exclusion
-    /// constraint checks that have widened, because another transaction deleted the entry that
-    /// bounded them.
+    /// Makes COMMIT check `gaps` for concurrent writes. Each gap is an index range that an
+    /// exclusion constraint has checked. The range has since grown, because another transaction
+    /// deleted the index entry at its boundary.
     pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
         let mut inner = self.inner.lock();
         for gap in gaps {
@@ -139,9 +140,9 @@ impl Transaction {
         }
     }
 
-    /// Describes the index ranges that exclusion constraints have checked. Maps each range's end
-    /// key to the lowest key that could conflict (`floor`), over all ranges with that end. Empty
-    /// unless the transaction is READ COMMITTED.
+    /// The index ranges that exclusion constraints have checked, as a map. The map key is a range's
+    /// end. The value is the lowest index key that could conflict (`floor`) among all ranges with
+    /// that end. The map is empty unless the transaction is READ COMMITTED.
     pub(crate) fn gap_floors(&self) -> BTreeMap<Bytes, Bytes> {
         let mut floors = BTreeMap::<Bytes, Bytes>::new();
         if !self.is_read_committed() {

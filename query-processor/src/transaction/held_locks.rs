@@ -49,8 +49,8 @@ struct State {
     /// The session's handle to the lock service. Set before the transaction's first lock request.
     handle: Option<Arc<Handle>>,
     held: HashMap<Bytes, ModeSet>,
-    /// The undo log of the locks: each key in the order in which its lock was granted, with the
-    /// modes that the transaction held on it before.
+    /// The undo log of the locks, in the order in which they were granted. Each entry holds a key
+    /// and the modes in which the transaction had locked that key before.
     log: Vec<(Bytes, ModeSet)>,
     /// The row locks that were taken to queue for contended keys, each with its sequence number.
     /// They may be released before the transaction ends.
@@ -59,9 +59,9 @@ struct State {
     /// the latest, and taken only if they are free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
-    /// A timestamp at or after the commits of this transaction and of the previous holders of its
-    /// locks. It is sent when the locks are released, so that their next holders take snapshots
-    /// that include those commits.
+    /// A timestamp that is at or after this transaction's commits, and the commits of the
+    /// transactions that held its locks earlier. It is sent when the locks are released, so that
+    /// the next lock holders take snapshots that include all these commits.
     horizon: Timestamp,
 }
 
@@ -125,8 +125,8 @@ impl HeldLocks {
         }
     }
 
-    /// Schedules a lock on `key`. It is requested in the background before the statement's result
-    /// is sent, and is taken only if it is free.
+    /// Schedules a request for a lock on `key`. The request is sent in the background, before the
+    /// statement's result is sent. The lock is taken only if it is free.
     pub fn add_if_free(&self, key: &Bytes, mode: Mode) {
         let state = &mut *self.0.lock();
         if !state.usage.has_room() || state.held.get(key).is_some_and(|held| held.covers(mode)) {

@@ -1,5 +1,5 @@
 //! Tracks the timestamp up to which a transaction must see other commits after it has taken an
-//! advisory lock, so that it sees the writes of the lock's previous holders.
+//! advisory lock. This lets the transaction see the writes of the lock's previous holders.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -7,15 +7,16 @@ use protocol::Timestamp;
 
 use crate::services::snapshots::Age;
 
-/// The timestamp up to which a transaction must see other commits, so that it sees the writes of
-/// the previous holders of its advisory locks.
+/// The timestamp up to which a transaction must see other commits. Commits up to it include the
+/// writes of the sessions that held the transaction's advisory locks earlier.
 #[derive(Default)]
 pub struct LockHorizon {
-    /// The timestamp that the snapshot must reach in order to include the commits of the previous
-    /// holders of all advisory locks taken so far.
+    /// The timestamp that the snapshot must reach so that it includes the commits of every session
+    /// that earlier held one of this transaction's advisory locks.
     wanted: AtomicU64,
-    /// The timestamp as of which reads must currently be correct. It lags behind `wanted` until the
-    /// session has tried to advance its snapshot for the latest advisory lock.
+    /// The transaction's reads must currently be correct as of this timestamp. After a new advisory
+    /// lock is granted, it stays behind `wanted` until the session has tried to advance its
+    /// snapshot.
     enforced: AtomicU64,
     /// Whether taking an advisory lock leaves the transaction's reads unaffected. Set under AS OF
     /// SYSTEM TIME, which reads the past regardless of what the lock's previous holders committed.
@@ -41,8 +42,9 @@ impl LockHorizon {
         self.wanted().0 > self.enforced.load(Ordering::Relaxed)
     }
 
-    /// If the earlier holders of the transaction's advisory locks may have committed after
-    /// `snapshot`, returns the later timestamp at which each read must give the same result.
+    /// Returns a timestamp after `snapshot` if the earlier holders of the transaction's advisory
+    /// locks may have committed after `snapshot`. Each read must give the same result at the
+    /// returned timestamp as at `snapshot`.
     pub fn beyond(&self, snapshot: Timestamp) -> Option<Timestamp> {
         Some(Timestamp(self.enforced.load(Ordering::Relaxed))).filter(|horizon| *horizon > snapshot)
     }

@@ -92,14 +92,14 @@ struct Inner {
     step: Step,
     frames: nesting::Frames,
     undo: Vec<Undo>,
-    /// An error from reading a spilled write, in a function that could not return it. If set, the
-    /// commit must fail.
+    /// An error that occurred while reading a spilled write, in a function that cannot return
+    /// errors. If it is set, the commit must fail.
     failure: Option<SqlError>,
     /// Whether this transaction's writes were moved out to be committed as a staged large
     /// transaction.
     has_staged: bool,
-    /// The ids of the commit requests without writes that were submitted before COMMIT to check
-    /// part of this transaction for conflicts. See [`Transaction::note_probe`].
+    /// The ids of the probes: commit requests without writes, each of which checked part of this
+    /// transaction for conflicts before COMMIT. See [`Transaction::note_probe`].
     probes: Vec<TransactionId>,
     ranges: Vec<RangeCheck>,
     guards: Guards,
@@ -108,8 +108,7 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// An upper bound on the undo log position of every rollback point (`Mark`) that is still in
-    /// use.
+    /// No rollback point (`Mark`) that is still in use lies beyond this position in the undo log.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -133,9 +132,9 @@ struct Inner {
 }
 
 impl Inner {
-    /// Marks the writes, reads and deferred checks that the running statement has made so far as
-    /// finished, and increments `step` (like PostgreSQL's command id), so that later statements see
-    /// those writes.
+    /// Marks the running statement's writes, reads and deferred checks so far as finished. Also
+    /// increments `step`, which is like PostgreSQL's command id, so that later statements see those
+    /// writes.
     fn flush_statement(&mut self) {
         self.step += 1;
         self.bytes += std::mem::take(&mut self.statement_bytes);
@@ -151,9 +150,9 @@ impl Inner {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
 
-    /// The first step (like PostgreSQL's command id) whose writes are invisible to a read of `key`.
-    /// A read of a system row, such as a sequence, sees all steps before the current one, including
-    /// the steps of the running statement.
+    /// Returns the first step whose writes are invisible to a read of `key`. Steps are like
+    /// PostgreSQL's command ids. A read of a system row, such as a sequence, sees all steps before
+    /// the current one, including the steps of the running statement.
     fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
         match view {
             Some(view) => view.step(),
@@ -298,9 +297,9 @@ impl Transaction {
         *self.id.get_or_init(|| new_commit_id(now))
     }
 
-    /// Whether the transaction may spill its writes to temporary files, commit as a staged large
-    /// transaction, and have its conflicts checked in storage when its snapshot is too old for the
-    /// adjudicators.
+    /// Whether the transaction may use the mechanisms for large and long transactions. It may then
+    /// spill its writes to temporary files and commit in stages. If its snapshot is too old for the
+    /// adjudicators, its conflicts may be checked by reading storage.
     pub fn may_spill(&self) -> bool {
         self.limits.may_spill
     }
@@ -338,7 +337,7 @@ impl Transaction {
     }
 
     /// Enables queueing for contended keys. From now on, a statement that is about to write a key
-    /// in `hot_keys` stops without effect, so that it can run again once it has the key's row lock.
+    /// in `hot_keys` stops and has no effect. It can then run again once it has the key's row lock.
     pub fn queue_on_hot_keys(&self, hot_keys: &Arc<HotKeys>) {
         self.inner.lock().hot_keys = Some(Arc::clone(hot_keys));
     }
@@ -363,8 +362,8 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// Returns the timestamp at which to read `key` from storage. The read must see this
-    /// transaction's writes of the steps (like PostgreSQL's command ids) before `below`.
+    /// Returns the timestamp at which to read `key` from storage. The read must see the writes that
+    /// this transaction made before step `below`. Steps are like PostgreSQL's command ids.
     ///
     /// The second result is set if the previous holder of one of the transaction's advisory locks
     /// may have committed after the snapshot. It is a later timestamp at which the read must give
@@ -487,9 +486,9 @@ impl Transaction {
     /// Whether the running statement has written `key`. Called before the statement updates or
     /// deletes a row.
     ///
-    /// As a side effect, the statement's later writes are no longer committed ahead. If they were,
-    /// this method would have to detect them in storage, where an update that leaves a row's value
-    /// unchanged cannot be seen.
+    /// As a side effect, the statement's later writes are no longer committed ahead. Otherwise this
+    /// method would have to look for those writes in storage, and storage does not show an update
+    /// that leaves a row's value unchanged.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
@@ -502,7 +501,7 @@ impl Transaction {
         self.scan_in(View::current(self), request, latest)
     }
 
-    /// As [`Transaction::scan`], without the writes that are newer than `view`.
+    /// Like [`Transaction::scan`], but does not see the writes that are newer than `view`.
     pub fn scan_in(
         &self,
         view: View<'_>,
@@ -528,8 +527,8 @@ impl Transaction {
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;
             // `is_same` tells whether storage is known to have the same rows at `other` as at
-            // `tau`. A node that reads rows remotely cannot use `changed_at` for this, because it
-            // does not see every change.
+            // `tau`. A node that reads rows remotely does not see every change, so it cannot use
+            // `changed_at` to decide this.
             let is_same = |other: Timestamp| {
                 other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
             };

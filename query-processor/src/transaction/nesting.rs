@@ -86,8 +86,8 @@ impl Drop for Suspension {
 
 impl Transaction {
     /// Suspends the running statement while a function or trigger runs nested statements. From then
-    /// on, the statement can no longer be undone and restarted in order to queue for a contended
-    /// key.
+    /// on, the statement no longer queues for the row locks of contended keys, because that would
+    /// require undoing and restarting it.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
         inner.hot_keys = None;

@@ -13,8 +13,8 @@ use protocol::threshold::Threshold;
 /// The maximum number of keys and ranges that are recorded as read. A transaction that reads more
 /// cannot advance its snapshot, because it cannot show that its reads are unchanged.
 const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
-/// The maximum number of rows that are read again to check that the ranges a transaction has
-/// scanned are unchanged. If those ranges hold more rows, the transaction cannot advance to a later
+/// The maximum number of rows that are read again to check whether a transaction's scanned ranges
+/// have changed. If those ranges hold more rows, the transaction cannot advance to a later
 /// snapshot.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 

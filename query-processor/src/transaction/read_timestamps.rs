@@ -1,5 +1,5 @@
-//! Under READ COMMITTED, records for each claim (a key, range or table that COMMIT checks for
-//! conflicts) the timestamp from which it must be free of conflicts.
+//! Under READ COMMITTED, records the timestamp from which each claim must be free of conflicts. A
+//! claim is a key, range or table that COMMIT checks for conflicts.
 //!
 //! The snapshot moves with every statement and lock, but a commit request has only one `tau_start`.
 //! So COMMIT first checks each claim in storage, from the claim's own timestamp up to the latest
@@ -192,9 +192,9 @@ impl ReadTimestamps {
         self.records.count_before(tau) + tables.count()
     }
 
-    /// The tables that COMMIT must check for any write between an earlier timestamp and `tau`,
-    /// grouped by that earlier timestamp. They are returned separately from keys and ranges,
-    /// because the adjudicators can check a whole table faster than a scan of storage can.
+    /// The tables that COMMIT must check for writes between some earlier timestamp and `tau`. They
+    /// are grouped by that earlier timestamp. Tables are handled separately from keys and ranges,
+    /// because the adjudicators check a whole table faster than a storage scan does.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
         let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
@@ -207,10 +207,9 @@ impl ReadTimestamps {
         tables
     }
 
-    /// Checks that no key, range or table definition that the transaction depends on has a
-    /// conflicting change up to `tau`. The index ranges that exclusion constraints found free of
-    /// conflicts can widen when other transactions remove entries; returns the ranges that have
-    /// widened.
+    /// Checks the keys, ranges and table definitions that the transaction depends on for
+    /// conflicting changes up to `tau`. An index range that an exclusion constraint has checked can
+    /// widen when other transactions remove index entries. Returns the ranges that have widened.
     pub fn validate(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -226,8 +225,8 @@ impl ReadTimestamps {
         Ok(grown)
     }
 
-    /// Checks `records` for conflicting commits up to `tau`, and checks the table definitions for
-    /// changes between `oldest` and `tau`.
+    /// Checks whether a commit up to `tau` conflicts with any of `records`. Also checks whether the
+    /// table definitions changed between `oldest` and `tau`.
     fn validate_part(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -289,9 +288,10 @@ impl ReadTimestamps {
     }
 }
 
-/// Whether `lock`, which another transaction committed at `at`, conflicts with an entry of `keys`
-/// whose timestamp is before `at`. Each entry is a key, its conflict class, and the timestamp from
-/// which it must be free of conflicts. `keys` must be in ascending order.
+/// Whether another transaction's `lock`, committed at `at`, conflicts with an entry of `keys`. Each
+/// entry holds a key, its conflict class, and the timestamp from which the key must be free of
+/// conflicts. Only entries whose timestamp is before `at` can conflict. `keys` must be in ascending
+/// order.
 fn conflicts_with(
     keys: &[(&Bytes, ConflictClass, Timestamp)],
     lock: &Claim,

@@ -69,7 +69,8 @@ impl Transaction {
         *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
 
-    /// Prevents the snapshot from moving from now on, because other transactions share it.
+    /// Prevents the snapshot from being advanced from now on, because other transactions share the
+    /// snapshot.
     pub(crate) fn fix_snapshot(&self) {
         self.inner.lock().reads.fix();
     }
@@ -101,9 +102,9 @@ impl Transaction {
         Ok(is_same)
     }
 
-    /// Records that an advisory lock was taken; `held` is its guard if it is a transaction-level
-    /// lock. From now on, reads must reflect all commits up to the current watermark, which
-    /// includes those of the lock's previous holders.
+    /// Records that an advisory lock was taken. For a transaction-level lock, `held` is the lock's
+    /// guard. From now on, reads must reflect all commits up to the current watermark, which
+    /// include the commits of the lock's previous holders.
     pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
         self.inner.lock().locks.extend(held);
         self.lock_horizon.raise(self.storage.watermark());

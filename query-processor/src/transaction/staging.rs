@@ -57,8 +57,8 @@ impl<E: Into<Invalid>> From<E> for Failure {
 pub struct StagedCommit {
     services: Arc<Services>,
     state: State,
-    /// When the transaction's state row was last written, which renews its lease. `None` before the
-    /// first write.
+    /// When the transaction's state row was last written. Each write of that row renews the
+    /// transaction's lease. `None` before the first write.
     renewed: Option<Instant>,
     /// Whether the transaction writes or locks rows of permanent tables. If not, nothing is staged.
     is_shared: bool,
@@ -94,8 +94,9 @@ impl Transaction {
                 && services.node.others_commit()
     }
 
-    /// Stages a large transaction: takes its writes and locks on user tables out of it, and makes
-    /// them ready to be published by the final commit. Blocks the calling thread.
+    /// Stages a large transaction. Moves its writes and locks on user tables out of this
+    /// `Transaction`, and makes them ready for the final commit to publish. Blocks the calling
+    /// thread.
     pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
         let claims = {
             let inner = &mut *self.inner.lock();
@@ -266,10 +267,10 @@ impl StagedCommit {
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
-        // Before this large transaction is published, finish the published large transactions that
-        // use any of the same tables, by moving their staged writes to their tables. Two published
-        // transactions must not both have a staged write of the same key, because readers would not
-        // know which is newer.
+        // Before this large transaction is published, finish every published large transaction that
+        // uses one of the same tables. Finishing moves its staged writes to their tables. Two
+        // published transactions must not both have a staged write of the same key, because readers
+        // would not know which is newer.
         for other in others.iter().filter(|other| other.phase == Phase::Published) {
             finish(&services, other.id, || self.keep_alive())?;
         }

@@ -38,7 +38,8 @@ fn start(table: TableId, next: &[u8]) -> Vec<u8> {
     [&prefix(table, PRIMARY_INDEX)[..], next].concat()
 }
 
-/// The key prefix of shared descriptors and those of `postgres`.
+/// The key prefix of the descriptors that all databases share, and of the descriptors of the
+/// database `postgres`.
 pub fn cluster_descriptors() -> Vec<u8> {
     start(DESCRIPTOR_TABLE, &[OF_CLUSTER])
 }

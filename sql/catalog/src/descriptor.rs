@@ -107,8 +107,8 @@ pub struct Role {
     pub requires_admin_option: bool,
 }
 
-/// ALTER DEFAULT PRIVILEGES: the grants that apply to the objects of one kind that a role creates
-/// in the future.
+/// ALTER DEFAULT PRIVILEGES: the grants that new objects receive, for one creating role and one
+/// kind of object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultPrivileges {
     pub oid: Oid,
@@ -596,8 +596,8 @@ impl Routine {
 }
 
 impl Index {
-    /// The prefix of `method` that marks a `gist`, `spgist` or `brin` index as stored in an
-    /// inverted index. A `gin` index is always inverted and has no prefix.
+    /// A `gist`, `spgist` or `brin` index that is stored as an inverted index has this prefix in
+    /// its `method`. A `gin` index is always inverted and has no prefix.
     pub const INVERTED: &str = "inverted ";
 
     /// The method as SQL names it.

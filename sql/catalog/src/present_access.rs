@@ -117,9 +117,9 @@ impl Catalog {
         catalog
     }
 
-    /// Whether the object `oid` affects access differently in the catalog `later`: it is a role or
-    /// a row security descriptor that has changed, or it exists in both catalogs with a different
-    /// owner or grants.
+    /// Whether the access rules that involve the object `oid` differ in the catalog `later`. For a
+    /// role or a row security descriptor, any change counts. Any other object must exist in both
+    /// catalogs, with a different owner or different grants.
     pub fn differs_in_access(&self, later: &Catalog, oid: Oid) -> bool {
         let is_rule =
             |one: &Descriptor| matches!(one, Descriptor::Role(_) | Descriptor::RowSecurity(_));

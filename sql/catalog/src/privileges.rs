@@ -254,7 +254,7 @@ pub fn has_schema_privilege(
 ) -> bool {
     if schema.oid == TEMPORARY_SCHEMA && !grant_option {
         // A role has CREATE on the temporary schema if it has the TEMPORARY privilege on the
-        // database. Every role has USAGE on it.
+        // database. Every role has USAGE on the temporary schema.
         let may_create =
             |database: &Arc<Database>| has_database_privilege(catalog, role, database, 'T', false);
         return privilege == 'U' || catalog.own_database().is_some_and(may_create);
@@ -350,8 +350,8 @@ pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> S
     }
 }
 
-/// Fails with 42501 unless the role may create schemas in (`C`), make temporary tables in (`T`) or
-/// connect to (`c`) the database.
+/// Fails with 42501 unless the role has `privilege` on the database: `C` to create schemas, `T` to
+/// create temporary tables, or `c` to connect.
 pub fn check_database(
     catalog: &Catalog,
     role: Oid,

@@ -41,7 +41,8 @@ const LONGEST_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A node grants no advisory locks for this long after its start. This gives a node that was
 /// running alone time to store its in-memory locks as system rows.
 const STARTUP_DELAY: Duration = Duration::from_secs(2);
-/// The interval at which a waiter polls a lock's row doubles from the first value to the second.
+/// A waiter polls the lock's row at an interval that starts at `FIRST_POLL` and doubles up to
+/// `LONGEST_POLL`.
 const FIRST_POLL: Duration = Duration::from_millis(2);
 const LONGEST_POLL: Duration = Duration::from_millis(40);
 /// How often a waiter searches for a deadlock.
@@ -82,7 +83,7 @@ fn read_latest(services: &Services) -> SqlResult<BTreeMap<LockName, Lock>> {
     rows::read_all(services, &Leases::read(services, tau)?, tau)
 }
 
-/// The lock in whose queue `owner` is.
+/// The lock for which `owner` is queued.
 fn awaited_by(locks: &BTreeMap<LockName, Lock>, owner: LockOwner) -> Option<(&LockName, &Lock)> {
     locks.iter().find(|(_, lock)| lock.waiter(owner).is_some())
 }
@@ -328,8 +329,8 @@ impl ClusterLocks {
         self.sessions.lock().process_ids()
     }
 
-    /// The sessions that block the advisory lock request of `process_id`, which may be a session of
-    /// another node.
+    /// The sessions that block the advisory lock request of the session `process_id`. That session
+    /// may be on another node.
     pub fn blockers_of(&self, process_id: i32) -> Vec<LockOwner> {
         let blockers = || {
             let services = self.services().ok()?;
@@ -347,8 +348,8 @@ impl ClusterLocks {
         all.map(|all| pg_locks_rows(&all)).unwrap_or_default()
     }
 
-    /// Writes to the system rows an advisory lock that was granted in memory while this node was
-    /// the only one. Fails if another node has taken the lock first.
+    /// Stores an in-memory advisory lock in the cluster's system rows. The lock was granted while
+    /// this node was the only one. Fails if another node has taken the lock first.
     pub fn adopt(&self, name: LockName, holders: &[Holder<LockOwner>]) -> SqlResult<()> {
         let services = self.services()?;
         let enter = |held: &Holder<LockOwner>| {
@@ -383,8 +384,9 @@ impl ClusterLocks {
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }
-        // Leave `is_in_doubt` unset. Only releasing a lock must cancel the session's commits whose
-        // outcome is unknown, because only a release lets another session proceed.
+        // Leave `is_in_doubt` unset. The session's commits with an unknown outcome need to be
+        // cancelled only when it releases a lock, because only a release lets another session
+        // proceed.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, session) })
     }
 
@@ -454,8 +456,8 @@ async fn keep_lease(services: Weak<Services>, parent: Weak<AdvisoryLocks>, inter
     }
 }
 
-/// Polls a lock that `owner` is queued for, and calls `attempt` whenever it may be free, until that
-/// succeeds.
+/// Waits for a lock for which `owner` is queued. Polls the lock, and calls `attempt` whenever the
+/// lock may be free, until `attempt` succeeds.
 fn wait(
     services: &Services,
     owner: LockOwner,
@@ -474,8 +476,8 @@ fn wait(
         }
         let tau = services.storage.watermark();
         let lock = rows::read(services, &Leases::read(services, tau)?, name, tau)?;
-        // Try to take the lock if nothing blocks this session. That includes the case that the
-        // session is missing from the queue; `attempt` then queues it again.
+        // Try to take the lock if nothing blocks this session. Nothing blocks a session that is
+        // missing from the queue either; `attempt` then queues it again.
         if lock.blockers_of(owner).is_empty() && attempt()? {
             return Ok(());
         }

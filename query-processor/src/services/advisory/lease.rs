@@ -64,8 +64,8 @@ pub fn session_fence(owner: LockOwner) -> Bytes {
     [&lease_fence(owner.node, owner.epoch)[..], &owner.process_id.to_be_bytes()].concat().into()
 }
 
-/// Whether `refused`, the key on which a commit conflicted, is one of the keys that are written to
-/// revoke advisory locks. If so, the committing session had lost its advisory locks.
+/// Whether the key `refused`, on which a commit conflicted, is a fence: a key that is written in
+/// order to revoke advisory locks. If so, the committing session had lost its advisory locks.
 pub fn is_fence(refused: &[u8]) -> bool {
     refused.starts_with(&key(&[&[FENCE]]))
 }
@@ -77,8 +77,8 @@ pub fn fence_checks(owner: LockOwner) -> [Check; 2] {
     keys.map(|key| Check { key, class: ConflictClass::Read })
 }
 
-/// A write that deletes `key`. It is also used on fence keys, which never have a row: deleting one
-/// only makes the commits that check that key conflict.
+/// A write that deletes `key`. It is also used on fence keys, which never have a row. There its
+/// only effect is to conflict with the commits that check the key.
 pub fn deletion(key: Bytes) -> Write {
     Write { key, value: None, class: Some(ConflictClass::Exclusive) }
 }
@@ -118,8 +118,8 @@ impl Leases {
         self.by_node.get_valid(owner.node, self.now) == Some(&owner.epoch)
     }
 
-    /// The writes that revoke all expired advisory lock leases. A transaction that removes the
-    /// sessions of such a lease from a lock's row must include these writes.
+    /// The writes that revoke all expired advisory lock leases. A transaction must include these
+    /// writes if it removes a session from a lock's row because the session's lease has expired.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
         let expired = self.by_node.expired(self.now);
         expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revoking_an_advisory_lock_lease_aborts_only_its_own_sessions_commits() {
+    fn revoking_an_advisory_lock_lease_does_not_abort_commits_under_other_leases() {
         let mut by_node = locks::lease::Leases::default();
         *by_node.grant(1, Timestamp(99)) = 7;
         *by_node.grant(2, Timestamp(100)) = 8;

@@ -14,7 +14,7 @@ use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
 
 /// How often a waiter checks for an interrupt and its timeout.
 const WAITING_TICK: Duration = Duration::from_millis(50);
-/// The longest time for which a wait for the mutex may block a worker of the runtime.
+/// The longest time for which a runtime worker thread may block while it waits for the mutex.
 const SHORT_MUTEX_WAIT: Duration = Duration::from_millis(10);
 /// The most advisory locks that may be in use at the same time.
 const MAXIMUM_LOCKS: usize = 100_000;

@@ -39,8 +39,9 @@ const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
 type Lock = ReentrantLock<LockOwner>;
 
-/// Identifies a session that holds or waits for advisory locks. `epoch` says under which of its
-/// node's successive leases it took them. The value is stored in the system rows of those locks.
+/// Identifies a session that holds or waits for advisory locks. This value is stored in the system
+/// rows of those locks. `epoch` identifies the node's lease under which the session took the locks;
+/// each new lease has a new epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 struct LockOwner {
     node: u32,

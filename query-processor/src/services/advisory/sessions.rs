@@ -8,7 +8,8 @@ use protocol::Timestamp;
 
 use crate::services::advisory::lease::Lease;
 
-/// A session that holds advisory locks, waits for one, or may have left an entry in a lock's row.
+/// A session that holds advisory locks, waits for one, or may still be listed in the system row of
+/// one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeasedSession {
     /// The epoch of the node's lease at the time when the session took its advisory locks. The node
@@ -76,8 +77,8 @@ impl LeasedSessions {
         self.sessions.remove(&process_id)
     }
 
-    /// The sessions that have lost their advisory locks with the node's lease. They stay registered
-    /// until they end, so that their commits keep being refused.
+    /// The sessions that have lost their advisory locks because the node lost its lease. They stay
+    /// registered until they end, so that their commits keep being refused.
     pub fn lost(&self, now: Timestamp) -> Vec<i32> {
         let epoch = self.valid_lease(now).map(|lease| lease.epoch);
         let lost = self.sessions.iter().filter(|(_, holder)| Some(holder.epoch) != epoch);
@@ -89,8 +90,8 @@ impl LeasedSessions {
         !std::mem::replace(&mut self.has_renewer, true)
     }
 
-    /// Whether the task that renews the lease must continue, which it must while any session is
-    /// registered. Otherwise the next session to register starts a new task.
+    /// Whether the task that renews the lease must continue. It must continue while any session is
+    /// registered. After it has stopped, the next session to register starts a new task.
     pub fn keeps_renewer(&mut self) -> bool {
         self.has_renewer = !self.sessions.is_empty();
         self.has_renewer
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_holding_advisory_locks_lose_them_for_good_when_the_node_lease_expires() {
+    fn advisory_locks_are_permanently_lost_when_the_node_lease_expires() {
         let mut holders = LeasedSessions::default();
         holders.renewed(Lease { epoch: 1, until: second(10) });
         for process_id in [5, 6] {

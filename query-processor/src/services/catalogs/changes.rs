@@ -18,8 +18,8 @@ pub struct DescriptorChanges {
     /// Reports which descriptor keys have changed in storage. `None` before the first update, and
     /// in a query processor child process.
     watch: Option<Arc<dyn ChangeWatch>>,
-    /// The keys of changed descriptors, each with a timestamp at or after its change, in ascending
-    /// timestamp order.
+    /// The keys of the changed descriptors, in ascending timestamp order. Each key's timestamp is
+    /// at or after the time at which the descriptor changed.
     log: VecDeque<(Timestamp, Bytes)>,
     /// `log` has all changes after this timestamp.
     complete_after: Timestamp,

@@ -46,8 +46,8 @@ pub fn channel() -> (Decision, Acknowledgement) {
 }
 
 impl Decision {
-    /// Reports the outcome. With a `visibility_timeout`, a commit is acknowledged after that time
-    /// even if local storage has not applied it.
+    /// Reports the commit's outcome. If `visibility_timeout` is given, the commit is acknowledged
+    /// after that time even if local storage has not applied it.
     pub fn report(
         mut self,
         result: Result<Timestamp, CommitFailure>,
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_acknowledgement_wakes_the_session_once_when_visible() {
+    fn session_is_woken_only_once_when_its_commit_becomes_visible() {
         let count = Arc::new(Count::default());
         let (decision, mut acknowledgement) = channel();
         assert!(poll(&mut acknowledgement, &count).is_pending());

@@ -26,10 +26,9 @@ use crate::services::commit::revalidation::{Invalid, rows_of};
 /// row.
 const BATCH_ENTRIES: usize = 4;
 
-/// Checks that no index entry was added between the timestamps `before` and `after` to the gap: the
-/// key range in which an exclusion constraint's check found no conflict. Returns the key at which
-/// the gap starts from `after` on. That key is lower than before if the existing entry that bounded
-/// the gap was deleted.
+/// Checks that no index entry was added to a gap between the timestamps `before` and `after`. A gap
+/// is the key range in which an exclusion constraint's check found no conflict. Returns the gap's
+/// start key as of `after`. The start moves lower if the entry that bounded the gap was deleted.
 ///
 /// Entries are compared without the primary keys of their rows, since a new primary key changes
 /// nothing for the constraint.
@@ -102,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusion_constraint_range_conflicts_with_inserts_and_widens_after_deletes() {
+    fn exclusion_constraint_recheck_fails_on_added_index_entries_but_not_on_deleted_ones() {
         for (before, after, start, expected) in [
             ("bdf", "bdf", 'd', Some('d')),
             ("bdf", "cd", 'd', Some('d')),

@@ -25,9 +25,9 @@ pub enum Lock {
     Definition(TableId),
 }
 
-/// Whether a conflict check of this class must be recorded in the lock log, the stored list of what
-/// each commit locked. A read need not be recorded, because a committed read conflicts with no
-/// later commit.
+/// Whether a conflict check of this class must be recorded in the lock log, which stores what each
+/// commit locked. A read need not be recorded, because a committed read conflicts with no later
+/// commit.
 fn is_lock(class: ConflictClass) -> bool {
     class != ConflictClass::Read
 }
@@ -88,8 +88,9 @@ pub fn visit<E: From<ReadError>>(
             for claim in Claim::decode_all(row.value)? {
                 let lock = match claim.class {
                     Some(class) if is_lock(class) => Lock::Key(claim),
-                    // Skip entries that are not locks. They exist because nodes of release 0.2.0
-                    // also log the read check that a reservation of sequence values makes.
+                    // Skip entries that are not locks. Nodes of release 0.2.0 write such entries:
+                    // when they reserve sequence values, they also log the reservation's read
+                    // check.
                     Some(_) => continue,
                     None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
                 };

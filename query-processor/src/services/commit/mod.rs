@@ -61,8 +61,8 @@ impl Services {
     }
 
     /// Commits a session's transaction, like [`Services::commit_visibly`]. If `scope` is given and
-    /// the snapshot is too old for the adjudicators, the transaction is checked for conflicts in
-    /// storage instead, and submitted again.
+    /// the snapshot is too old for the adjudicators, this node reads storage to check for
+    /// conflicts, and then submits the transaction again.
     pub(crate) fn commit_for(
         &self,
         session: i32,
@@ -74,15 +74,15 @@ impl Services {
         self.commit_with(tries, Some(session), request, scope)
     }
 
-    /// Like [`Services::commit_visibly`], but for rows that are committed ahead, into a table that
-    /// their own transaction created. Such rows cannot conflict, so a request that is refused as
-    /// too old is retried with a later snapshot.
+    /// Like [`Services::commit_visibly`], but for rows that are committed ahead. They go into a
+    /// table that their own transaction created, so they cannot conflict. A request that is refused
+    /// as too old is therefore retried with a later snapshot.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
 
-    /// As [`Services::commit_visibly`] without retries, for a query processor process that retries
-    /// by itself.
+    /// Like [`Services::commit_visibly`], but does not retry. It is used for commits from a query
+    /// processor child process, which does its own retries.
     pub fn commit_once(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
         self.commit_with(1, session, request, None)
     }

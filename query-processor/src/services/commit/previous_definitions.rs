@@ -1,7 +1,7 @@
-//! Writes the old values of the catalog descriptors that a commit replaces to the journal. After a
-//! failover, the export of lost commits needs the catalog as of the last commit that the new
-//! primary received. It rebuilds that catalog from these values, even after storage has garbage
-//! collected the old versions.
+//! When a commit replaces catalog descriptors, this module also writes their old values to the
+//! journal. After a failover, the export of lost commits needs the catalog as of the last commit
+//! that the new primary received. It rebuilds that catalog from these values, even after storage
+//! has garbage collected the old versions.
 //!
 //! Every such commit overwrites the same system row with its values; only the copy in the journal
 //! is ever read. The row is neither replicated nor archived.
@@ -13,9 +13,9 @@ use protocol::key::{
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
-/// The maximum size of the old descriptor values that are journaled with one commit. Descriptors
-/// beyond the limit are left out, and the export of commits lost in a failover treats their old
-/// values as unknown.
+/// The maximum total size of the old descriptor values that one commit writes to the journal.
+/// Descriptors beyond the limit are left out. If a failover loses the commit and it is exported,
+/// their old values are treated as unknown.
 const MAXIMUM_BYTES: usize = 1 << 20;
 
 /// Descriptor keys with their values before the commit; `None` for a new object.

@@ -71,8 +71,9 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// If the commit at `tau` published a large transaction, and `lock` is the lock with which it
-/// decided that transaction's outcome, returns the large transaction's state.
+/// Returns the state of the large transaction that the commit at `tau` published. `lock` is one of
+/// that commit's locks. Returns `None` unless `lock` is on the key that decides a large
+/// transaction's outcome and that transaction is published.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -114,8 +115,9 @@ impl<'a> Validator<'a> {
             && !is_private(protocol::key::PREFIX_BYTES)
     }
 
-    /// Makes the validator also check for conflicts with the large transaction `state`, which is
-    /// prepared but not yet committed at the end of the checked time interval.
+    /// Makes the validator also check for conflicts with the large transaction `state`. At the end
+    /// of the time interval that the validator checks, that transaction is prepared but not yet
+    /// committed.
     pub fn add_prepared(&mut self, state: &State) {
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
@@ -127,18 +129,18 @@ impl<'a> Validator<'a> {
     }
 
     /// Fails unless this cluster was the primary throughout the checked interval, because only a
-    /// primary records what each commit locked. Only the replication table's `state` row is
-    /// compared: it changes with every change of role, whereas the other rows also change with the
-    /// standbys' nodes and settings.
+    /// primary records what each commit locked. The check compares only the replication table's
+    /// `state` row, which changes with every change of role. The table's other rows also change
+    /// when a standby's nodes or settings change.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
         let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
         let end = prefix_end(&role).expect("not the last key").into();
         self.check_range(&RangeCheck { start: role.into(), end })
     }
 
-    /// Checks for conflicts with the locks that other commits took in the validated time interval;
-    /// storage keeps a list of them for each commit. `conflicts` returns whether this transaction
-    /// conflicts with one such lock.
+    /// Checks for conflicts with the locks that other commits took in the validated time interval.
+    /// Storage keeps a list of each commit's locks. The callback `conflicts` returns whether this
+    /// transaction conflicts with one such lock.
     pub fn check_locks(
         &mut self,
         mut conflicts: impl FnMut(TransactionId, &Lock) -> Result<bool, ReadError>,
@@ -237,7 +239,8 @@ pub(super) fn rows_of(
 }
 
 /// What revalidation needs to know about a transaction in addition to its commit request.
-/// Revalidation checks for conflicts in storage when the snapshot is too old for an adjudicator.
+/// Revalidation reads storage to check for conflicts when the snapshot is too old for an
+/// adjudicator.
 #[derive(Clone, Default)]
 pub struct Scope {
     /// Whether the transaction holds row locks on its keys. If so, a `Refusal::Fenced` on such a
@@ -247,21 +250,21 @@ pub struct Scope {
     /// The key prefixes of the tables and indexes that the transaction has created, in ascending
     /// order.
     pub private: Vec<Vec<u8>>,
-    /// The tables whose rows the transaction's DDL may depend on. When conflicts are checked in
-    /// storage instead of by the adjudicators, these tables are needed to check the request's
-    /// [`SchemaUse::DefinitionAndRows`] entries.
+    /// The tables whose rows the transaction's DDL may depend on. They are needed to check the
+    /// request's [`SchemaUse::DefinitionAndRows`] entries if the conflict check reads storage
+    /// instead of asking the adjudicators.
     pub tables: Vec<TableId>,
-    /// Describes the index ranges that exclusion constraints have checked. Maps each range's end
-    /// key to the lowest key that could conflict.
+    /// The index ranges that exclusion constraints have checked, as a map from each range's end key
+    /// to the lowest key that could conflict.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
-    /// The ids of the requests without writes that were submitted before the commit to check part
-    /// of the transaction for conflicts. Shards that voted for them may still have their keys
-    /// fenced.
+    /// The ids of the probes: commit requests without writes, each of which checked part of the
+    /// transaction for conflicts before the real commit. Shards that voted for a probe may still
+    /// have its keys fenced.
     pub probes: Vec<TransactionId>,
 }
 
-/// Gives a refused commit request a later snapshot, after checking in storage that nothing
-/// conflicts with it up to that snapshot.
+/// Gives a refused commit request a later snapshot. It first reads storage to check that no commit
+/// up to that snapshot conflicts with the request.
 #[derive(Clone)]
 pub struct Revalidation {
     pub storage: Arc<dyn ReadStorage>,
@@ -270,12 +273,13 @@ pub struct Revalidation {
 }
 
 impl Revalidation {
-    /// Whether the refusal might not be a real conflict, so that it is worth checking for conflicts
-    /// in storage. There are four such cases. The snapshot may only be too old. A large transaction
-    /// may have conflicted on a fence id, which several tables share. An entry may have been
-    /// removed from a range that an exclusion constraint checked; adjudicators cannot tell that
-    /// from an added entry. Or the refusal is `Fenced`, and either names no key or concerns a
-    /// transaction in locking mode (see [`Scope::is_locking`]).
+    /// Whether the refusal might not be a real conflict, so that it is worth reading storage to
+    /// check for conflicts. There are four such cases. First, the snapshot is merely too old.
+    /// Second, the commit conflicted with a large transaction on a fence id, which several tables
+    /// share. Third, the conflict is in a range that an exclusion constraint checked, where
+    /// adjudicators cannot tell a removed entry from an added one. Fourth, the refusal is `Fenced`,
+    /// and either names no key or concerns a transaction in locking mode (see
+    /// [`Scope::is_locking`]).
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
@@ -288,9 +292,9 @@ impl Revalidation {
         }
     }
 
-    /// Checks `request` for conflicts in storage, after the adjudicators have refused it. If
-    /// nothing conflicts, returns the request with a later snapshot; otherwise returns the
-    /// conflict. Table-level checks may need a separate commit without writes, whose id is then
+    /// Reads storage to check `request` for conflicts, after the adjudicators have refused the
+    /// request. If nothing conflicts, returns the request with a later snapshot; otherwise returns
+    /// the conflict. Table-level checks may need a separate commit without writes, whose id is then
     /// added to `probes`.
     pub async fn advance(
         &self,
@@ -315,10 +319,10 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Submits a separate commit without writes, to run those of the request's table-level checks
-    /// that depend on a table's rows, such as the checks of DDL. They cannot be run against
-    /// storage, because storage does not record a table's readers. The separate commit succeeds
-    /// only if the adjudicators' conflict history reaches back to the snapshot. Returns its id and
+    /// Submits a separate commit without writes. It runs the request's table-level checks that
+    /// depend on a table's rows, such as the checks of DDL. Reading storage cannot replace these
+    /// checks, because storage does not record a table's readers. The separate commit succeeds only
+    /// if the adjudicators' conflict history reaches back to the snapshot. Returns its id and
     /// timestamp, or `None` if it was not needed or gave no answer about conflicts.
     async fn probe_rows(
         &self,

@@ -26,15 +26,16 @@ pub const LOCKING_TRIES: usize = 8;
 /// refuses immediately until its new leader has synced an entry; the pauses between the submissions
 /// add up to six seconds.
 const LEADER_TRIES: usize = 8;
-/// The maximum number of writes in a request for which a copy is always kept, so that it can be
+/// If a request has at most this many writes, a copy of it is always kept so that it can be
 /// resubmitted. A larger request is copied only if it may need to be checked for conflicts in
 /// storage and submitted again.
 const WRITES_MAX: usize = 10_000;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The pause before a commit is resubmitted after it conflicted with its own earlier submission,
-/// whose keys a shard's yes vote still fences. Such a vote expires after a little over a second.
+/// The pause before resubmitting a commit that conflicted with its own earlier submission. That
+/// happens while a shard's yes vote for the earlier submission still fences the keys. Such a vote
+/// expires after a little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// The total time for which a commit is retried while a shard has no leader. One slow refusal does
 /// not mean that the quorum is lost: a leader with a slow disk may transfer its leadership while it
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commit_retries_are_bounded_and_skip_permanent_refusals() {
+    async fn commit_is_retried_a_limited_number_of_times_and_never_after_a_permanent_refusal() {
         let (result, attempts) =
             run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
         assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_refused_slowly_by_a_deposed_leader_is_retried_until_timeout() {
+    async fn commit_is_retried_until_timeout_when_lost_leadership_is_reported_late() {
         let refusal = || Refusal::unavailable("leadership lost");
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =

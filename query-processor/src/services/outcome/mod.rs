@@ -71,8 +71,8 @@ pub fn now(services: &Services) -> Timestamp {
     services.clock.now().latest.max(services.storage.watermark())
 }
 
-/// Old transaction outcome records are deleted once per fixed period. This is the number of the
-/// last period in which this node did so.
+/// The number of the last period in which this node deleted old transaction outcome records. Time
+/// is divided into fixed periods, and the deletion runs once in each.
 #[derive(Default)]
 pub struct OutcomeExpiry(AtomicU64);
 
@@ -110,8 +110,8 @@ pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest)
     Ok(())
 }
 
-/// Commits a transaction that has no writes but has asked for its id, by storing the outcome
-/// `committed` for that id. The transaction's snapshot may be of any age.
+/// Commits a transaction that has no writes but has asked for its id. The commit only stores the
+/// outcome `committed` for that id. The transaction's snapshot may be of any age.
 pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
     let make = |tau| match records::read(services, xid, tau)? {
         Some(_) => Err(declared_aborted()),

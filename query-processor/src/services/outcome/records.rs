@@ -17,7 +17,7 @@ use crate::errors;
 use crate::services::Services;
 use crate::services::outcome::{Status, Xid};
 
-/// The most expired outcome records that are deleted in one transaction.
+/// The maximum number of expired outcome records that one transaction deletes.
 const EXPIRY_BATCH: usize = 1_000;
 
 pub fn key(xid: Xid) -> Bytes {
@@ -44,8 +44,8 @@ fn corrupt() -> SqlError {
     SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a transaction outcome record")
 }
 
-/// Decodes the transaction id in the last eight bytes of `bytes`, which is either the key of an
-/// outcome record or the stored id below which records have expired.
+/// Decodes the transaction id in the last eight bytes of `bytes`. The input is either the key of an
+/// outcome record, or the stored expiry bound: the id below which outcome records have expired.
 fn trailing_xid(bytes: &[u8]) -> SqlResult<Xid> {
     bytes.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes))).ok_or_else(corrupt)
 }
@@ -80,8 +80,8 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
     let Some(last) = rows.last() else { return Ok(Vec::new()) };
     let horizon = put(horizon_key(), &(trailing_xid(&last.key)?.0 + 1).to_be_bytes());
     // The deletions need no conflict check. If two nodes delete expired records at the same time,
-    // they conflict on `horizon`, the row that stores up to which transaction id the records are
-    // deleted.
+    // they conflict on the row `horizon`. That row stores the transaction id up to which records
+    // have been deleted.
     let deletions = rows.into_iter().map(|row| Write { key: row.key, value: None, class: None });
     Ok(deletions.chain([horizon]).collect())
 }

@@ -8,9 +8,9 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// The low bits of a transaction id's time field that are replaced by the low bits of the
-/// replication epoch, which increases with each switchover or failover. Thus a new primary whose
-/// clock is behind does not repeat the last ids of earlier primaries.
+/// These low bits of a transaction id's time field are replaced with the low bits of the
+/// replication epoch. The epoch increases with each switchover or failover. Thus a new primary
+/// whose clock is behind does not repeat the last ids of earlier primaries.
 const EPOCH_MASK: i64 = 0b11;
 /// The smallest numeric difference between two transaction ids that the same node assigns.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
@@ -49,9 +49,9 @@ impl Xid {
     }
 }
 
-/// The bits of a transaction id that identify the node. If the node's id is a successor id (its
-/// original id plus a multiple of a million), the bits come from the original id, because the low
-/// bits of the successor id could equal those of another live node.
+/// The bits of a transaction id that identify the node. A node may have a successor id, which is
+/// its original id plus a multiple of a million. The bits then come from the original id, because
+/// the low bits of the successor id could equal those of another live node.
 fn node_bits(node: u32) -> i64 {
     i64::from(node_id::original(node)) & NODE_MASK
 }

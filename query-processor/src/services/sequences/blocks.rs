@@ -65,7 +65,8 @@ pub struct BlockPosition {
     last_value: i64,
 }
 
-/// A block of sequence values that this node has reserved, of which at least one has been used.
+/// A block of sequence values that this node has reserved. At least one of its values has been
+/// used.
 struct Block {
     unused: ValueRange,
     definition: Sequence,
@@ -73,8 +74,8 @@ struct Block {
     /// long as storage holds the same state, no node has reserved a later block.
     stored: Stored,
     epoch_checked_at: Timestamp,
-    /// The replication epoch, which increases with each switchover or failover, at the time when
-    /// the block was reserved. The block is invalid in a later epoch, because another cluster may
+    /// The replication epoch in which the block was reserved. The epoch increases with each
+    /// switchover or failover. The block is invalid in a later epoch, because another cluster may
     /// have been the primary and allocated later values.
     primary_epoch: u64,
     size: i64,

@@ -55,7 +55,8 @@ pub(super) fn forward(
 }
 
 /// For each sequence, the values that the session's bulk statements have prefetched but not used.
-/// They are stored with the sequence's generation at that time, which ALTER SEQUENCE increments.
+/// They are stored together with the generation that the sequence had when they were fetched. ALTER
+/// SEQUENCE increments the generation.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

@@ -24,10 +24,10 @@ use types::{Oid, SqlResult};
 use crate::services::Services;
 use crate::services::sequences::counter::{Counter, decode, encode};
 
-/// Suffixes that turn the key of a sequence's counter into its two other keys: `EPOCH` for the
-/// value that `setval` and RESTART replace, and `FENCE` for a key without a row, on which DDL
-/// conflicts with concurrent reservations of values. The common prefix puts all three keys in one
-/// shard.
+/// Suffixes that are appended to the key of a sequence's counter to form two more keys. The `EPOCH`
+/// key holds a value that `setval` and RESTART replace. The `FENCE` key has no row; it makes DDL
+/// conflict with concurrent reservations of sequence values. The common prefix puts all three keys
+/// in one shard.
 const EPOCH: u8 = 1;
 const FENCE: u8 = 2;
 
@@ -91,9 +91,10 @@ impl Stored {
 
     /// The writes with which DDL replaces the sequence's stored state.
     pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
-        // This DDL must conflict with concurrent reservations of sequence values. They normally
-        // conflict on a dedicated key of the sequence, but nodes of cluster version 1 do not check
-        // that key. So in that version the write of the counter must cause the conflict.
+        // This DDL must conflict with concurrent reservations of sequence values. The DDL and a
+        // reservation normally conflict on a dedicated key of the sequence, but nodes of cluster
+        // version 1 do not check that key. So in that version the write of the counter must cause
+        // the conflict.
         let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }

@@ -41,8 +41,8 @@ pub struct StagedGuard {
     pub node: Arc<dyn NodeView>,
 }
 
-/// The user tables that a request touches, each with whether any of its keys there has a conflict
-/// check.
+/// The user tables that a request touches. Each comes with a flag that says whether the request has
+/// a conflict check on any key of that table.
 fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
     let writes = request.writes.iter().map(|write| (&write.key, write.class.is_some()));
     let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
@@ -82,9 +82,10 @@ impl StagedGuard {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // Make the commit conflict with large transactions on the same tables, by checking each
-        // table's fence id, which such transactions claim. Skip a table if the request has only
-        // writes without a conflict class in it, because no other transaction uses such a table.
+        // Make the commit conflict with large transactions on the same tables. To do so, check each
+        // table's fence: a reserved id that a large transaction on the table claims. Skip a table
+        // on which the request has no conflict checks, because no other transaction uses such a
+        // table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));

@@ -20,14 +20,14 @@ use crate::services::{Services, interruptible};
 /// other commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// The most bytes and keys in one staging commit of a large transaction on a single node. No
-/// network limits them there, so they are large enough for storage to write the commit straight to
-/// a file.
+/// The maximum numbers of bytes and of keys in one staging commit of a large transaction on a
+/// single node. A single node has no network limits, so these maximums are high enough for storage
+/// to write the commit straight to a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// The maximum size of the staged blocks that one commit deletes when it cleans up an aborted large
-/// transaction. It is larger than `STEP_BYTES`, because these blocks are only deleted and not
-/// copied to tables.
+/// The maximum total size of the staged blocks that one commit deletes when it cleans up an aborted
+/// large transaction. The limit is larger than `STEP_BYTES`, because these blocks are only deleted
+/// and not copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
 /// The assumed size of one staged key and value, used to estimate a number of bytes from a number
 /// of keys.
@@ -37,8 +37,8 @@ const TYPICAL_CLAIM_BYTES: usize = 128;
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// The most bytes and keys in the next of a large transaction's small commits, given that `done`
-/// keys have been committed so far.
+/// The maximum numbers of bytes and of keys in a large transaction's next small commit. `done` is
+/// the number of keys that have been committed so far.
 pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
     let (bytes, keys) =
         if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
@@ -146,9 +146,10 @@ pub fn finish(
     }
 }
 
-/// Returns the writes of one cleanup commit of a large transaction: the update of its state row (a
-/// deletion, if no blocks remain), then the writes that remove its next staged blocks. The rows of
-/// a published transaction's blocks are moved to their tables.
+/// Returns the writes of one cleanup commit of a large transaction. The first write updates the
+/// transaction's state row, or deletes it if no blocks remain. The other writes remove the next
+/// staged blocks. If the transaction is published, they also move the rows of those blocks to their
+/// tables.
 fn remove_blocks(
     services: &Services,
     mut state: State,

@@ -27,7 +27,7 @@ use crate::services::staged::state::{Phase, State};
 /// is cached.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
 /// The maximum number of keys that one poll for changed keys returns while a large transaction is
-/// published. If there are more, the poll returns `None`.
+/// in the published phase. If more keys have changed, the poll returns `None`.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
@@ -36,9 +36,10 @@ pub struct StagedStorage {
     /// the value that `staged_changed_at` had during that check. While `staged_changed_at` still
     /// has this value, reads need not look for staged writes.
     quiet_at: AtomicU64,
-    /// The states of the large transactions that were prepared or published at recently read
-    /// timestamps. An entry's key is the read's timestamp or `staged_changed_at`, whichever is
-    /// earlier, so all reads after the last change share one entry. The newest entry is first.
+    /// A cache that holds, for recently read timestamps, the states of the large transactions that
+    /// were prepared or published then. An entry's key is the earlier of the read's timestamp and
+    /// `staged_changed_at`, so all reads after the last change share one entry. The newest entry is
+    /// first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
 }
 
@@ -217,8 +218,8 @@ impl ReadStorage for StagedStorage {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
         // The keys left in `stored` were written between `before` and `after`, but have the same
-        // value at both. Report them as changed, unless the only write merely moved a large
-        // transaction's staged value into its table.
+        // value at both timestamps. Report such a key as changed, unless its only write was the
+        // move of a large transaction's staged value into the table.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
@@ -249,8 +250,8 @@ impl ReadStorage for StagedStorage {
     }
 }
 
-/// A watch for changed keys that reports a large transaction's keys as soon as it is published, and
-/// not only when its writes are moved to their tables.
+/// A watch for changed keys. It reports the keys of a large transaction as soon as the transaction
+/// is published, without waiting until its writes are moved to their tables.
 struct Watch {
     resolved: Arc<dyn ChangeWatch>,
     storage: StagedStorage,

@@ -22,8 +22,9 @@ use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT}
 /// The writes and locks of a large transaction in key order. Those of temporary tables come last.
 pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
 
-/// Commits a large transaction's writes to temporary tables in several small commits, and returns
-/// the timestamp of the last one. Blocks the calling thread, and ignores interrupts.
+/// Commits the writes that a large transaction made to temporary tables. Uses several small
+/// commits, and returns the timestamp of the last one. Blocks the calling thread, and ignores
+/// interrupts.
 pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
     let (mut writes, mut bytes) = (Vec::new(), 0);
     let mut done_bytes = 0;

@@ -10,8 +10,8 @@ const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub struct InputDecoder {
     charset: Charset,
-    /// Input that cannot be converted yet: the first bytes, which may be a byte order mark, or an
-    /// incomplete line, which may end inside a character.
+    /// Input that cannot be converted yet. This is either the start of the input, which may be a
+    /// byte order mark, or an incomplete line, which may end inside a character.
     pending: Vec<u8>,
     is_started: bool,
 }

@@ -40,8 +40,8 @@ pub struct Importer {
     filter: Option<Expr>,
     decoder: InputDecoder,
     skipped_rows: u64,
-    /// How many of the last entries of `defaults` are for columns that the input includes. They are
-    /// used only when a field holds the string of COPY's DEFAULT option.
+    /// The number of entries at the end of `defaults` whose columns are present in the input. These
+    /// entries are used only when a field equals the string given in COPY's DEFAULT option.
     marker_defaults: usize,
     /// Rows per insert batch. It is 1 if a default or the filter calls a volatile function, which
     /// must see the earlier rows.

@@ -119,9 +119,9 @@ impl LineReader {
                     _ => 1,
                 };
                 let (next, terminator) = (position + length, rest[position + length - 1]);
-                // All lines must end in the same byte, so LF and CRLF may be mixed. Two are exempt,
-                // because clients append their own terminator there: the last line of the input,
-                // and the line with the end marker `\.`.
+                // All lines must end in the same byte, so LF and CRLF may be mixed. The last line
+                // of the input and the line with the end marker `\.` are exempt, because clients
+                // append their own terminator to those lines.
                 let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
                 if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
                     return Err(stray_line_end(terminator, self.options.format));
@@ -337,8 +337,8 @@ fn write_csv(out: &mut Vec<u8>, text: &str, options: &CopyOptions, forced: bool)
     out.push(options.quote);
 }
 
-/// Whether `text` would be mistaken for a byte order mark when the output is loaded again, because
-/// it starts the line and begins with U+FEFF.
+/// Whether `text` starts the line and begins with U+FEFF. Such a text would be mistaken for a byte
+/// order mark when the output is loaded again.
 fn looks_like_mark(line: &[u8], text: &str) -> bool {
     line.is_empty() && text.starts_with('\u{feff}')
 }

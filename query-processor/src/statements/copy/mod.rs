@@ -173,7 +173,7 @@ async fn insert(
     .await
 }
 
-/// The columns in COPY's column list, or all non-generated columns if it has none.
+/// The columns in COPY's column list, or all non-generated columns if there is no such list.
 fn copied<'a>(relation: &'a Relation, wanted: &[String]) -> SqlResult<Vec<&'a Column>> {
     if wanted.is_empty() {
         return Ok(relation.live_columns().filter(|column| !column.is_generated()).collect());

@@ -315,7 +315,7 @@ impl CopyOptions {
     }
 }
 
-/// Warnings about options that apply to the other direction only.
+/// Warnings about options that apply only to COPY FROM but were given to COPY TO, or the reverse.
 pub fn inapplicable(items: &[OptionItem], is_from: bool) -> impl Iterator<Item = SqlError> {
     items.iter().filter_map(move |item| {
         let direction = match item.name.as_str() {

@@ -86,8 +86,8 @@ impl Records {
         &self.memory
     }
 
-    /// Among the records in memory, the strongest conflict class with which `key` was written or
-    /// locked, and the timestamp from which it must be validated.
+    /// The strongest conflict class with which `key` was written or locked, and the timestamp from
+    /// which the key must be validated. Only the records in memory are considered.
     pub fn strongest(&self, key: &Bytes) -> Option<(ConflictClass, Timestamp)> {
         let record = &self.memory[self.keys.get(key)? - self.spilled()];
         let Subject::Key(_, class) = &record.subject else { return None };

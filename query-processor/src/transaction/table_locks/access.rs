@@ -26,8 +26,8 @@ pub struct TableLock {
 }
 
 impl TableLock {
-    /// Returns the lock on `relation`, or `None` if `mode` allows writers or no other transaction
-    /// can write the relation's rows.
+    /// Returns the lock on `relation`. Returns `None` if `mode` allows writers, or if no other
+    /// transaction can write the relation's rows.
     pub fn new(relation: &Relation, mode: LockMode) -> Option<TableLock> {
         let is_shared = !relation.is_temporary() && relation.sequence.is_none();
         let lock = TableLock { relation: relation.oid, rows: relation.table_id, mode };
@@ -54,9 +54,9 @@ struct State {
     created: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
-    /// The table lock ids covered by the transaction's DDL lease (its expiring lock on tables).
-    /// After leasing an id, the transaction makes an empty commit that aborts writers who have not
-    /// seen the lease. The value says whether the snapshot includes that commit.
+    /// The keys are the table lock ids that the transaction's DDL lease covers. After leasing an
+    /// id, the transaction makes an empty commit, which aborts the writers that have not seen the
+    /// lease. Each value says whether the transaction's snapshot includes that empty commit.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -128,8 +128,8 @@ impl TableAccess {
         self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
     }
 
-    /// The ids of the table locks in `locks` that the transaction has yet to add to its DDL lease
-    /// (its expiring lock on tables). Relations that the transaction has created need no lease.
+    /// The ids of the table locks in `locks` that the transaction's DDL lease does not cover yet.
+    /// Relations that the transaction has created need no lease.
     pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
         let state = self.0.lock();
         let existing = locks.iter().filter(|lock| !state.created.contains(&lock.relation));
@@ -177,9 +177,9 @@ impl State {
     /// table, so the check covers only the table's definition. If it has read rows, it may have
     /// missed those writers' rows, so the check also conflicts with the writers.
     ///
-    /// Reads of any table count, with one exception. When a transaction leases a table lock, it
-    /// makes an empty commit that aborts earlier writers. If its snapshot is older than that
-    /// commit, only reads of the locked relation count.
+    /// A read of any table counts as having read rows, with one exception. When a transaction takes
+    /// a DDL lease, it makes an empty commit that aborts earlier writers. If the transaction's
+    /// snapshot is older than that commit, only reads of the locked relation count.
     fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
         let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
         for lock in &self.locks {

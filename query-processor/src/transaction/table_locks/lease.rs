@@ -172,8 +172,8 @@ impl Lease {
         self.holder
     }
 
-    /// Records that the transaction is waiting for another transaction's DDL lease (an expiring
-    /// table lock), or for a row or table lock. Its own lease then skips its next renewal, so that
+    /// Records that the transaction is waiting for a row lock, a table lock or another
+    /// transaction's DDL lease. This transaction's own lease then skips its next renewal, so that
     /// transactions that wait for each other eventually lose their leases.
     pub fn note_wait(&self) {
         self.waited.store(true, Ordering::Relaxed);

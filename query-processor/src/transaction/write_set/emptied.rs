@@ -15,8 +15,8 @@ use protocol::threshold::Threshold;
 use super::{Step, WriteSet};
 use crate::services::overlay::{Overlay, underlying};
 
-/// The minimum number of consecutive deleted rows at the start of a scan for which their key range
-/// is recorded as empty, so that later scans can skip it.
+/// If a scan starts with at least this many consecutive deleted rows, their key range is recorded
+/// as empty, so that later scans can skip it.
 const LEAST_DELETIONS: Threshold = Threshold::new(16, 1..=4);
 const RANGES_MAX: usize = 8;
 
@@ -34,8 +34,8 @@ struct Emptied {
 pub struct EmptiedRanges {
     /// The ranges that are known to be empty, oldest first.
     ranges: Vec<Emptied>,
-    /// One more than the latest step (like PostgreSQL's command id) in which the transaction has
-    /// written.
+    /// One more than the latest step in which the transaction has written. Steps are like
+    /// PostgreSQL's command ids.
     written_below: Step,
 }
 
@@ -50,8 +50,8 @@ impl EmptiedRanges {
         }
     }
 
-    /// Forgets the ranges whose emptiness relies on deletions made in `step` or later. Steps are
-    /// like PostgreSQL's command ids.
+    /// Forgets the ranges that are empty only because of deletions made in `step` or later. Steps
+    /// are like PostgreSQL's command ids.
     pub fn forget_since(&mut self, step: Step) {
         self.ranges.retain(|known| known.below <= step);
     }
@@ -86,10 +86,10 @@ fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
 }
 
 impl WriteSet {
-    /// Moves the start of a scan past rows that this transaction has deleted, which may leave the
-    /// scan's range empty. The scan sees the transaction's writes of the steps (like PostgreSQL's
-    /// command ids) before `below`. `is_same` returns whether storage has the same rows at a given
-    /// timestamp as at the scan's timestamp.
+    /// Moves the start of a scan past rows that this transaction has deleted. This may leave the
+    /// scan's range empty. The scan sees the writes that the transaction made before step `below`.
+    /// `is_same` returns whether storage has the same rows at a given timestamp as at the scan's
+    /// timestamp.
     pub fn skip_deleted(
         &mut self,
         request: &mut ScanRequest,
@@ -177,8 +177,8 @@ mod tests {
         Ok(Box::new(Overlay::new(Box::new(Empty), Box::new(rows), request)))
     }
 
-    /// Returns the first row of a scan, and the number of deletions that the scan still had to
-    /// pass.
+    /// Returns the first row of a scan, and the number of deleted rows that the scan had to read
+    /// because it could not skip them.
     fn head(set: &mut WriteSet, direction: Direction, below: Step) -> (Bytes, usize) {
         let (start, end, tau) = (key(0), key(ROWS), Timestamp(1));
         let mut request = ScanRequest { start, end, tau, direction, filter: None, limit: None };

@@ -60,8 +60,8 @@ struct Shared {
     unread: BTreeMap<u64, Unread>,
     copies: BTreeMap<u64, Vec<Change>>,
     opened: u64,
-    /// An upper bound on the steps (like PostgreSQL's command ids) whose writes the scans in
-    /// `unread` can see. Changes at or above this step do not affect them.
+    /// The scans in `unread` see only writes made before this step, so changes at this step or
+    /// later do not affect them. Steps are like PostgreSQL's command ids.
     seen_below: Step,
 }
 
@@ -74,9 +74,9 @@ impl Memory {
     }
 
     /// Locks the map so that the caller can change the versions of `key`, or of any key if `key` is
-    /// `None`. Only versions of step `since` (like PostgreSQL's command id) or later may be
-    /// changed. Each open scan that would see the change first gets a copy of the versions that it
-    /// has not read yet.
+    /// `None`. The caller may change only versions of step `since` or later. If an open scan would
+    /// see the change, this method first gives that scan a copy of the versions that it has not
+    /// read yet.
     pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
         let mut shared = self.0.lock();
         if since < shared.seen_below {

@@ -158,8 +158,8 @@ impl WriteSet {
         memory.get_mut(key)?.last_mut()?.write.value.as_mut().map(update)
     }
 
-    /// The last write of `key` before step `before` (like PostgreSQL's command id). `Some(None)`
-    /// means that the key was deleted.
+    /// The last write of `key` before step `before`. Steps are like PostgreSQL's command ids.
+    /// `Some(None)` means that the key was deleted.
     pub fn get(&self, key: &[u8], before: Step) -> SqlResult<Option<Option<Bytes>>> {
         if let Some(version) = self.memory.read().get(key).and_then(|all| visible(all, before)) {
             return Ok(Some(version.write.value.clone()));
@@ -172,8 +172,8 @@ impl WriteSet {
         Ok(found.map(|version| version.write.value.as_deref().map(Bytes::copy_from_slice)))
     }
 
-    /// Whether `key` was written by a statement whose nesting depth satisfies `is_wanted`. Only
-    /// writes from step `since` on count; steps are like PostgreSQL's command ids.
+    /// Whether `key` was written in step `since` or later, by a statement whose nesting depth
+    /// satisfies `is_wanted`. Steps are like PostgreSQL's command ids.
     pub fn was_written(
         &self,
         key: &[u8],
@@ -190,9 +190,9 @@ impl WriteSet {
         Ok(step.is_some_and(|step| step >= since))
     }
 
-    /// Yields the last write of each key in the range, ignoring the writes of step `before` (like
-    /// PostgreSQL's command id) and later. Later changes of the write set do not affect the
-    /// iterator. Returns `None` if the range certainly has no such write.
+    /// Yields the last write of each key in the range, ignoring the writes of step `before` and
+    /// later. Steps are like PostgreSQL's command ids. Later changes of the write set do not affect
+    /// the iterator. Returns `None` if the range certainly has no such write.
     pub fn changes(
         &self,
         (start, end): (&Bytes, &Bytes),
@@ -258,9 +258,9 @@ impl WriteSet {
         keys.iter().filter_map(|key| self.remove(key)?.value).collect()
     }
 
-    /// Removes and returns, in key order, the values that were written in `step` (like PostgreSQL's
-    /// command id), which must be the newest step. Takes only the keys that satisfy `is_wanted` and
-    /// were not also written in an earlier step. If this fails, the caller must roll the step back.
+    /// Removes the values that were written in `step`, and returns them in key order. `step` must
+    /// be the newest step. Takes only the keys that satisfy `is_wanted` and were not also written
+    /// in an earlier step. If this fails, the caller must roll the step back.
     pub fn take_new(
         &mut self,
         step: Step,

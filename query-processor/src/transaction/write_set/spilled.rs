@@ -1,8 +1,9 @@
 //! The sorted files (runs) to which one write set has spilled, and their merge.
 //!
-//! A version of a key is stored as its step (8 bytes; like PostgreSQL's command id), its
-//! statement's nesting depth (4 bytes), and its value and conflict class, encoded as a `Claim`
-//! without a key. A run is never modified: a rollback only hides the versions of the undone steps.
+//! Each version of a key is stored in three parts. The first is its step (8 bytes), which is like
+//! PostgreSQL's command id. The second is its statement's nesting depth (4 bytes). The third is its
+//! value and conflict class, encoded as a `Claim` without a key. A run is never modified: a
+//! rollback only hides the versions of the undone steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ const HEADER_BYTES: usize = 22;
 struct SpilledRun {
     run: Arc<IndexedRun>,
     level: u32,
-    /// The versions in this file whose step (like PostgreSQL's command id) is `valid_below` or
-    /// later were rolled back, and must be ignored.
+    /// The first step whose versions in this file were rolled back. Versions of this step or a
+    /// later one must be ignored. Steps are like PostgreSQL's command ids.
     valid_below: Step,
     /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,

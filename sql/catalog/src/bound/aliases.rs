@@ -23,9 +23,9 @@ pub(super) struct Aliases<'a> {
     /// True if the names go into a syntax tree that the binder will read. False if they are only
     /// displayed; they then follow PostgreSQL's output.
     is_executable: bool,
-    /// Whether a join gets a `USING (…) AS alias` clause if one of its USING columns is a cast or a
-    /// COALESCE. That column can then be qualified with the alias, so other columns with the same
-    /// name need not be renamed.
+    /// Whether to add an alias (`USING (…) AS alias`) to a join that has a cast or a COALESCE among
+    /// its USING columns. Such a column can then be qualified with the alias, so other columns with
+    /// the same name need not be renamed.
     aliases_using: bool,
     using_aliases: HashMap<usize, String>,
     ranges: HashMap<usize, String>,
@@ -37,8 +37,8 @@ pub(super) struct Aliases<'a> {
     bare_names: Vec<String>,
 }
 
-/// The lengths of `visible_ranges` and `bare_names` before a query was entered, for restoring them
-/// afterwards.
+/// The lengths that `visible_ranges` and `bare_names` had before a query was entered. They are used
+/// to restore the two lists afterwards.
 pub(super) struct Scope {
     visible_ranges: usize,
     bare_names: usize,

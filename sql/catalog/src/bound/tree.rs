@@ -122,7 +122,7 @@ pub enum Callee {
     Constructor(Oid),
 }
 
-/// Which row an expression reads from the table that the expression belongs to, such as OLD or NEW
+/// For an expression that belongs to a table, which row of that table it reads, such as OLD or NEW
 /// in a trigger condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnRow {

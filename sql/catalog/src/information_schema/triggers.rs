@@ -10,8 +10,8 @@ use crate::triggers::{self, BEFORE, DELETE, INSERT, INSTEAD, ROW, Trigger, UPDAT
 
 const EVENTS: [(i16, &str); 3] = [(INSERT, "INSERT"), (DELETE, "DELETE"), (UPDATE, "UPDATE")];
 
-/// The firing position of a trigger among those with the same event, level and timing, which fire
-/// in name order.
+/// A trigger's position in the firing order. Triggers with the same event, level and timing fire in
+/// name order.
 fn order(relation: &Relation, trigger: &Trigger, event: i16) -> i32 {
     let alike = |known: &&Trigger| {
         known.kind & event != 0

@@ -17,8 +17,8 @@ fn extension_of(row: &Row, owner: fn(Oid) -> Option<&'static str>) -> Option<&'s
     if let Some(Datum::Oid(object)) = row.first() { owner(*object) } else { None }
 }
 
-/// Removes the rows of objects whose extension is not installed, and shows the types of installed
-/// extensions in the extension's schema and as its members.
+/// Removes the rows of objects whose extension is not installed. Shows each type of an installed
+/// extension in that extension's schema, and as a member of the extension.
 pub(super) fn adapt(catalog: &Catalog, relation: &str, rows: &mut Vec<Row>) {
     let created = |name: Option<&str>| {
         name.and_then(|name| catalog.extensions().find(|known| known.name == name))

@@ -91,8 +91,8 @@ pub fn pg_indexes(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// The rows of `pg_stats`: the results of ANALYZE, limited to the columns that the current role may
-/// read in every row of the table.
+/// The rows of `pg_stats`, which shows the results of ANALYZE. A column is included only if the
+/// current role may read that column in every row of its table.
 pub fn pg_stats(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_text("tablename");
     let role = scope.context.current_role();

@@ -26,9 +26,9 @@ use crate::snapshot::{Catalog, DescriptorChange};
 const ALL_ROLES: Oid = 0;
 
 impl Catalog {
-    /// Like [`Catalog::with_changes`], returns a catalog with `changes` applied, but for changes
-    /// that only this session sees. They are preserved when [`Catalog::with_access_changes`] later
-    /// merges in other transactions' privilege changes.
+    /// Like [`Catalog::with_changes`], but for changes that only this session sees. These changes
+    /// are preserved when [`Catalog::with_access_changes`] later merges in the privilege changes of
+    /// other transactions.
     pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = self.with_changes(changes);
         catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
@@ -76,8 +76,9 @@ fn follow<T: Clone + PartialEq>(own: &mut T, base: &T, now: &T) {
     }
 }
 
-/// Three-way merge of a list: applies to the transaction's version, `own`, the additions and
-/// removals between the common ancestor `base` and the newly committed version `now`.
+/// Three-way merge of a list. Finds the items that were added and removed between the common
+/// ancestor `base` and the newly committed version `now`. Applies these changes to `own`, the
+/// transaction's version.
 fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
     own.retain(|item| now.contains(item) || !base.contains(item));
     for item in now {

@@ -1,5 +1,5 @@
-//! Converts bound IS tests, CASE, subqueries and the constructs that compare with an implied
-//! operator back to syntax.
+//! Converts bound expressions back to syntax: IS tests, CASE, subqueries, and constructs that
+//! compare with an implied operator.
 //!
 //! IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. If the operator is
 //! user-defined, they are rewritten as equivalent expressions that name it.
