@@ -59,7 +59,7 @@ fn catalog() -> Catalog {
 }
 
 #[test]
-fn table_privilege_check_admits_owner_inheriting_member_and_superuser() {
+fn table_privileges_come_from_ownership_or_superuser_status() {
     let catalog = catalog();
     let mut relation = table(30_000, "t", vec![column(1, "a", types::oid::INT4)]);
     relation.owner = 20_001;

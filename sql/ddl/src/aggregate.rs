@@ -154,7 +154,8 @@ fn concrete_example(ty: Oid) -> Oid {
     }
 }
 
-/// The error detail if `result` is polymorphic and no argument determines its type.
+/// If the `result` type is polymorphic and no argument determines it, returns the DETAIL text for
+/// that error.
 pub(crate) fn undetermined_result_detail(
     result: Oid,
     name: &str,

@@ -33,7 +33,7 @@ pub trait DdlEnvironment: CatalogView {
     /// Allocates a table id, never reused, for the rows of a temporary table.
     fn allocate_temporary_table(&self) -> SqlResult<TableId>;
 
-    /// Allocates an id for a new index of `table`, which is at least `table.next_index`. If the
+    /// Allocates an id for a new index of `table`. The id is at least `table.next_index`. If the
     /// entries of an index can remain in storage after a rollback, the implementation must never
     /// return the same id twice.
     fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16> {
@@ -164,8 +164,8 @@ pub fn execute(statement: &Statement, environment: &dyn DdlEnvironment) -> SqlRe
     dispatch::execute(statement, environment)
 }
 
-/// Fails if a column whose type differs between `old` and `new` is used by an object outside the
-/// table, such as a view, that forbids the type change.
+/// Fails if an object outside the table, such as a view, forbids a change of a column's type. It
+/// checks each column whose type differs between `old` and `new`.
 pub fn check_type_changes(
     old: &catalog::Relation,
     new: &catalog::Relation,

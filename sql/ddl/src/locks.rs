@@ -112,8 +112,9 @@ pub(crate) fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
 }
 
 impl Locks {
-    /// Computes the locks that a DDL statement needs from its effects. `resolved` holds the OIDs of
-    /// the objects that the statement's expressions and queries refer to.
+    /// Computes the locks that a DDL statement needs. They are derived from the statement's
+    /// `effects`. `resolved` holds the OIDs of the objects that the statement's expressions and
+    /// queries refer to.
     pub(crate) fn of(
         statement: &Statement,
         (before, after): (&Catalog, &Catalog),
@@ -236,9 +237,9 @@ pub fn weaken_concurrent_detach(
         *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
     // Keep the schema conflict checks only for the tables in `excluded`, whose writers stay
-    // blocked. For the partition and its ancestors, make the statement conflict as an ordinary
-    // writer would. A concurrently added foreign key that references one of these tables then
-    // conflicts, instead of relying on the detached rows.
+    // blocked. For the partition and its ancestors, register the weaker check of an ordinary
+    // writer. If a concurrent transaction adds a foreign key that references one of these tables,
+    // it then conflicts with this statement, and so cannot come to depend on the detached rows.
     effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         effects.locks.take(table, RowExclusive);

@@ -12,8 +12,8 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, undefined_relation, unsupported, without_position};
 use crate::{DdlEnvironment, privileges};
 
-/// Returns the name in a reference to an object, such as a table or type, that is identified by its
-/// name alone. Fails for other references, such as one with argument types.
+/// Returns the name from an object reference that consists of only a name, as for a table or type.
+/// Fails for other references, such as one with argument types.
 pub(crate) fn referenced_name(object: &ObjectReference) -> SqlResult<ObjectName> {
     match object {
         ObjectReference::Name(name) => Ok(name.clone()),
@@ -134,8 +134,8 @@ pub(crate) fn find_user_type(
         .cloned())
 }
 
-/// Like [`creation_schema`], returns the schema in which to create a relation. A temporary relation
-/// must go into the temporary schema, and an unlogged one must not.
+/// Returns the schema in which to create a relation, as [`creation_schema`] does for other objects.
+/// A temporary relation must go into the temporary schema, and an unlogged one must not.
 pub(crate) fn relation_creation_schema(
     scope: &Scope<'_>,
     name: &ObjectName,

@@ -452,9 +452,9 @@ fn rename_trigger_tree(
     Ok(())
 }
 
-/// Enables or disables the foreign keys of a table and its partitions. PostgreSQL enforces foreign
-/// keys with triggers that only a superuser can disable, so a request to disable them by any other
-/// role has no effect.
+/// Enables or disables the foreign keys of a table and its partitions. Only a superuser can disable
+/// them; for any other role the request has no effect. This follows PostgreSQL, which enforces
+/// foreign keys with triggers that only a superuser can disable.
 fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
     table: &Relation,

@@ -94,8 +94,10 @@ impl Context {
         Ok(values)
     }
 
-    /// Counts rows that were handled in place of the plan node at the address `node`: those that
-    /// the node would have returned, and those that its filter would have dropped.
+    /// Adds to the EXPLAIN ANALYZE counts of a plan node for rows that bypassed it, because an
+    /// optimization handled them elsewhere. `node` is the node's address. `returned` is the number
+    /// of rows that the node would have returned, and `removed` the number that its filter would
+    /// have dropped.
     pub(crate) fn count_bypassed(&self, node: usize, returned: u64, removed: u64) {
         if !self.instrumented {
             return;

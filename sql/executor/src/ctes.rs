@@ -9,9 +9,9 @@ use crate::context::{Context, internal};
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
-/// Up to this many rows, the result of a WITH query is computed one batch at a time, so that no
-/// rows are computed before they are needed. Beyond that, each new chunk of rows doubles the
-/// buffered result, which limits the number of spill files.
+/// The result of a WITH query is computed on demand, in chunks. Up to this many rows, each chunk is
+/// a single batch, so that no rows are computed before they are needed. After that, each new chunk
+/// doubles the buffered result, which limits the number of spill files.
 const EXACT_ROWS: u64 = 1024;
 
 /// The runtime state of a WITH query.

@@ -101,8 +101,8 @@ pub trait Environment: EvalContext {
     /// the key range `gap`.
     fn guard(&self, gap: Gap) -> SqlResult<()>;
 
-    /// Records that rows of `relation` are written, so that each shard checks at commit that its
-    /// definition is unchanged.
+    /// Records that the transaction writes rows of `relation`. At commit, each shard then checks
+    /// that the relation's definition is unchanged.
     fn touch(&self, relation: &Relation) -> SqlResult<()>;
 
     /// Queues a check for the end of the transaction, or for SET CONSTRAINTS IMMEDIATE.
@@ -116,8 +116,8 @@ pub trait Environment: EvalContext {
     /// include rows that do not match.
     fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>>;
 
-    /// Returns the description of a table that is needed to write to it, with its constraints and
-    /// expressions bound. Used for tables that the plan does not name, such as partitions and the
+    /// Returns what a statement needs in order to write to a table, including its bound constraints
+    /// and expressions. Used for tables that the plan does not name, such as partitions and the
     /// referencing tables of foreign keys.
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
@@ -207,13 +207,13 @@ pub struct DeferredCheck {
     pub trigger: Option<Arc<DeferredTrigger>>,
 }
 
-/// The child rows that a foreign key check applies to, among those whose key columns equal
-/// [`DeferredCheck::values`].
+/// Selects the child rows that a foreign key check applies to. Only rows whose foreign key columns
+/// equal [`DeferredCheck::values`] are considered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRows {
     /// Check only the row at [`DeferredCheck::row_key`].
     One,
-    /// The rows that this transaction has written.
+    /// Check only the rows that this transaction has written.
     Written,
     /// Check all child rows that have these values, because their parent row was removed. Other
     /// transactions may still change the foreign key columns of these child rows.

@@ -239,9 +239,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             collections::any_all(operand, array, function, *all, row, scope)
         }
         Expr::Array { elements, element, nested } => {
-            // For an array of anonymous records, replace the element type `record` with the
-            // internal OID, if any, that identifies the first record's fields, so that the array
-            // keeps the field names.
+            // Keep the field names in an array of anonymous records. The type `record` has no field
+            // names, so use as the element type the internal OID that identifies the first record's
+            // fields, if there is one.
             let element = match elements.first() {
                 Some(first) if *element == oid::RECORD && !nested => {
                     functions::record_shapes::identifier(expression_type(first))

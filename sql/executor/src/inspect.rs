@@ -113,9 +113,11 @@ pub fn is_pushable(expression: &Expr) -> bool {
     !planner::walk::is_volatile(expression) && !planner::walk::any(expression, &needs_session)
 }
 
-/// Whether an expression is pushable, and also raises no error for any row.
+/// Whether an expression can be evaluated in storage or on a helper thread (see `is_pushable`), and
+/// also raises no error for any row.
 pub fn is_infallible(expression: &Expr) -> bool {
-    // `leaks` accepts any computation that reads no column, such as `1 / $1`.
+    // `leaks` finds the parts that can raise an error, but it ignores a computation that reads no
+    // column, such as `1 / $1`. Look for such computations separately.
     let computes_without_columns = |part: &Expr| {
         !matches!(part, Expr::Constant { .. } | Expr::Parameter { .. } | Expr::ExecParameter { .. })
             && planner::walk::all_columns(part, &|_| false)

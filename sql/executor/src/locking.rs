@@ -82,9 +82,9 @@ pub trait Locks {
     /// statement's filter in the first execution.
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
 
-    /// Records that an update changed a row's key to `key`. Another transaction's statement may
-    /// have matched the row under its old key. If READ COMMITTED retries that statement, this
-    /// record lets the retry consider the row under its new key.
+    /// Records that an update changed a row's key to `key`. A statement in another transaction may
+    /// have matched the row under its old key. If READ COMMITTED retries that statement, the retry
+    /// uses this record to consider the row under its new key.
     fn note_new_key(&self, key: &Bytes);
 
     /// Signals that [`Locks::is_candidate`] has been called for every row that satisfies the
@@ -92,8 +92,9 @@ pub trait Locks {
     /// those rows. Without this call, it considers all rows.
     fn end_candidates(&self);
 
-    /// Whether the statement will be retried, and its current execution must still record which
-    /// rows satisfy its filter, for use by that retry.
+    /// Whether the statement is going to be retried but must first read its remaining rows. The
+    /// retry needs a complete record of the rows that satisfied the statement's filter in this
+    /// execution.
     fn awaits_candidates(&self) -> bool;
 }
 

@@ -143,8 +143,8 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    /// Whether a data-modifying WITH query, which ran while the SET expressions were evaluated, has
-    /// already changed the row. The row then keeps that first change.
+    /// Whether a data-modifying WITH query has already changed the row. Such a query can run while
+    /// the SET expressions are evaluated. The row then keeps that first change.
     fn changed_by_cte(&self, key: &[u8]) -> bool {
         self.context.statement().ctes.iter().any(|cte| cte.modifies)
             && self.context.env().written_by_statement(key)
@@ -165,8 +165,8 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    /// Fails unless `row` satisfies those row-level security `checks` that apply to its `kind`,
-    /// such as inserted or updated rows.
+    /// Enforces row-level security on `row`. `kind` says how the statement uses the row, for
+    /// example as an inserted or an updated row. Only the `checks` for that kind apply.
     fn check_policies(
         &self,
         checks: &[PolicyCheck],

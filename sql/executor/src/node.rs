@@ -166,7 +166,8 @@ impl Node {
         result
     }
 
-    /// Runs `work` as this node, and measures it if the statement is instrumented.
+    /// Runs `work`. Under EXPLAIN ANALYZE, the time and the reads of `work` are attributed to this
+    /// plan node.
     fn measured<T>(
         &mut self,
         plan: &Plan,
@@ -344,12 +345,13 @@ impl Node {
         }
     }
 
-    /// Turns the nodes from this one down to their scan into a pipeline, before the first batch.
-    /// [`crate::operators::pipeline::scan_below`] must accept `plan`. The hash tables are built in
-    /// the same order as by [`Node::next`], and their reservations move to `held`.
+    /// Converts this node and the nodes below it, down to the scan, into a `Pipeline`. Call it
+    /// before the first batch, and only if [`crate::operators::pipeline::scan_below`] accepts
+    /// `plan`. It builds the hash tables of the joins in the same order as [`Node::next`] would,
+    /// and moves their memory reservations to `held`.
     ///
-    /// The caller reads on with [`Node::next_scanned`], or with [`Node::next`] if the result is
-    /// `None`.
+    /// If the result is a pipeline, the caller reads its input rows with [`Node::next_scanned`]. If
+    /// the result is `None`, the caller reads with [`Node::next`] as usual.
     pub(crate) fn open_pipeline(
         &mut self,
         plan: &Plan,
@@ -378,7 +380,9 @@ impl Node {
         Ok(opened.map(|(below, step)| below.then(plan, step)))
     }
 
-    /// The input whose rows stream through this node, if the node can be part of a pipeline.
+    /// Returns this plan node's input if the node processes it one row at a time: the input of a
+    /// filter or a projection, or the left input of a hash join. Only these nodes can be part of a
+    /// `Pipeline`.
     fn streamed_input<'a>(&mut self, plan: &'a Plan) -> Option<(&mut Node, &'a Plan)> {
         match (&mut self.state, &plan.operator) {
             (State::Filter(state), Operator::Filter { input, .. }) => {
@@ -392,7 +396,8 @@ impl Node {
         }
     }
 
-    /// The scan whose rows stream through this node, or the node itself if it is a scan.
+    /// Returns the state of the scan at the bottom of this plan, which may be this node itself.
+    /// Returns `None` unless only filters, projections and hash joins lie above that scan.
     pub(crate) fn streamed_scan(&mut self, plan: &Plan) -> Option<&mut ScanState> {
         limits::check();
         if !matches!(self.state, State::Scan(_)) {
@@ -403,8 +408,9 @@ impl Node {
         Some(&mut **state)
     }
 
-    /// Reads from the scan below an open pipeline. Returns the partial groups that the scan has
-    /// produced in place of rows, and the batch of scanned rows that follows them.
+    /// Reads the next batch directly from the scan at the bottom of this plan, after
+    /// `Node::open_pipeline`. Returns the groups that the scan's helper threads have partially
+    /// aggregated, and the batch of unaggregated rows that follows those groups.
     pub(crate) fn next_scanned(
         &mut self,
         plan: &Plan,

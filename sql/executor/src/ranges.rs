@@ -73,7 +73,8 @@ pub fn scan_ranges(
             Datum::Bytea(key) if key.starts_with(&codec.row_prefix()) => {
                 Some(KeyRange::Point(Bytes::copy_from_slice(key)))
             }
-            // Skip a requested row key that is NULL or belongs to another table or partition.
+            // Skip a requested row key if it is NULL, or if it belongs to another table or
+            // partition.
             _ => None,
         });
         return Ok(disjoint(points.collect()));

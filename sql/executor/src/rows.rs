@@ -449,8 +449,8 @@ pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Encodes the key prefix that is shared by all entries of an inverted index whose indexed item
-/// starts with `beginning`.
+/// Encodes the key prefix for a prefix search in an inverted index. An entry's key has this prefix
+/// if its indexed item starts with `beginning`.
 pub fn entry_prefix_bytes(column: usize, beginning: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = entry_bytes(column, beginning)?;
     bytes.truncate(bytes.len() - TERMINATOR_BYTES);

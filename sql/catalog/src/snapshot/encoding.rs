@@ -11,9 +11,10 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// The number of zero bytes appended to a descriptor from an older release before it is decoded, so
-/// that the fields that it lacks decode as their defaults. It must be at least the total encoded
-/// size of the defaults of all fields ever appended to a descriptor.
+/// A descriptor from an older release lacks the fields that were added since. Before decoding it,
+/// this many zero bytes are appended, so that the missing fields decode as their defaults. The
+/// number must be at least the total encoded size of the defaults of all fields ever added to a
+/// descriptor.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {

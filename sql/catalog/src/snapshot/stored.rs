@@ -42,14 +42,14 @@ fn newer(oid: Oid) -> SqlError {
         .hint("Upgrade this node to change or copy it.")
 }
 
-/// Reads the OID in the last four bytes of `bytes`, which is either a descriptor's key or the value
-/// of an entry in the system table of names.
+/// Reads an OID from the last four bytes of `bytes`. The input is either the key of a descriptor,
+/// or a value from the system table that maps names to OIDs.
 fn trailing_oid(bytes: &[u8]) -> Oid {
     bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
 }
 
-/// The objects that a relation cannot be used without. If one of them were unreadable, statements
-/// on the relation would return wrong rows or skip a check.
+/// The objects that a relation needs in order to be usable. If the descriptor of one of them were
+/// unreadable, statements on the relation would return wrong rows or skip a check.
 fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
     let parents = relation.constraints.iter().filter_map(|constraint| {
         let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
@@ -90,10 +90,10 @@ impl Catalog {
                         descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // This row could not be decoded. Its key range holds both the objects of the
-                    // database `postgres`, which do not matter to this catalog, and the roles and
-                    // databases of the cluster. If the row is a role or a database, keep its name
-                    // reserved.
+                    // This descriptor could not be decoded. It may be an object of the database
+                    // `postgres`, which does not matter to this catalog. But roles and databases
+                    // are stored in the same key range. If it is a role or a database, keep its
+                    // name reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn catalog_refresh_applies_swapped_table_names_creates_and_drops() {
+    fn catalog_refresh_sees_renamed_created_and_dropped_tables() {
         let rows = |tables: &[(Oid, &str)]| -> Vec<StoredRow> {
             let row = |(oid, name): &(Oid, &str)| StoredRow {
                 key: crate::descriptor_key(*oid),

@@ -73,9 +73,9 @@ impl AclChange<'_> {
     }
 }
 
-/// Cascades a REVOKE: removes from the ACL `list` each privilege whose grantor could grant it under
-/// the earlier ACL `before` but no longer can. Repeats this until nothing changes, and returns
-/// whether anything was removed.
+/// Cascades a REVOKE through the ACL `list`. `before` is the ACL before the REVOKE. A privilege is
+/// removed if its grantor could grant it in `before` but no longer can. Repeats this until nothing
+/// changes, and returns whether anything was removed.
 fn remove_abandoned(
     list: &mut Vec<Grant>,
     before: &[Grant],

@@ -182,8 +182,8 @@ fn require_not_null_below(catalog: &Catalog, table: &Relation, name: &str) -> Sq
     Ok(())
 }
 
-/// Finds a table, `root` or one of its descendants, that has a parent outside this hierarchy, and
-/// returns its name. `parents` returns the parents to consider for a table.
+/// Searches `root` and its descendants for a table that also has a parent outside this hierarchy,
+/// and returns that table's name. `parents` returns the parents to consider for a table.
 fn find_table_with_outside_parent(
     catalog: &Catalog,
     root: Oid,
@@ -195,9 +195,9 @@ fn find_table_with_outside_parent(
     found.map(|table| table.name.clone())
 }
 
-/// The table and its descendants, in all of which a column or check constraint must be renamed
-/// together. `parents` returns the tables from which a given table inherits that column or
-/// constraint.
+/// Returns the table and its descendants, because an inherited column or check constraint must be
+/// renamed in all of them together. `parents` returns the tables from which a given table inherits
+/// that column or constraint.
 pub(crate) fn tables_to_rename(
     catalog: &Catalog,
     table: &Relation,

@@ -106,8 +106,8 @@ fn is_grantor(catalog: &Catalog, grantor: Oid, group: Oid) -> bool {
     grantor == BOOTSTRAP_ROLE || holds_admin_option(catalog, grantor, group)
 }
 
-/// Whether `grantor` has the ADMIN option on `group` only through chains of grants that start at
-/// `member`.
+/// Whether `grantor` owes its ADMIN option on `group` entirely to `member`: every chain of grants
+/// that gives `grantor` the option starts at `member`.
 fn derives_admin_from(catalog: &Catalog, grantor: Oid, group: Oid, member: Oid) -> bool {
     let sources = catalog::inheritance::closure(grantor, |role| {
         let held = catalog
@@ -245,8 +245,8 @@ pub(crate) fn revoke_memberships_granted_by(ddl: &mut DdlContext<'_>, grantor: O
     }
 }
 
-/// If the role that creates `role` is not a superuser, grants it the ADMIN option on the new role,
-/// and the options that the setting `createrole_self_grant` lists.
+/// Grants the new role `role` to its creator, unless the creator is a superuser. The creator gets
+/// the ADMIN option, and the options that the setting `createrole_self_grant` lists.
 pub(crate) fn grant_to_creator(ddl: &mut DdlContext<'_>, role: Oid) -> SqlResult<()> {
     if privileges::is_superuser(ddl.scope()) {
         return Ok(());

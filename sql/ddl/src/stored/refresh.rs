@@ -1,6 +1,6 @@
-//! The last step of a DDL statement. It binds the SQL text that the statement stored in the
-//! catalog, and regenerates the SQL of other stored definitions, such as views, that name an object
-//! that the statement changed.
+//! The last step of a DDL statement, which brings stored SQL up to date. It binds the SQL text that
+//! the statement stored in the catalog. If other definitions, such as views, name an object that
+//! the statement changed, it also regenerates their SQL.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -13,7 +13,7 @@ use crate::stored::expressions;
 use crate::table::constraints::{self, MAXIMUM_INDEX_COLUMNS};
 use crate::{RowWork, display, index, names};
 
-/// One `column WITH operator` element of the constraint.
+/// One `column WITH operator` element of an exclusion constraint.
 struct Element {
     column: IndexColumn,
     name: String,

@@ -10,9 +10,9 @@ use crate::errors::{invalid_table, unsupported};
 use crate::table::foreign_keys;
 use crate::{RowWork, display, lookup, statistics, type_names};
 
-/// Rechecks the foreign keys and statistics of a column whose type `action` has changed. Call it
-/// after all actions of the statement, so that every table of a hierarchy is rewritten before the
-/// validation reads its rows.
+/// If `action` changed the type of a column, rechecks that column's foreign keys and statistics.
+/// Call it after all actions of the statement, so that every table of a hierarchy is rewritten
+/// before the validation reads its rows.
 pub(crate) fn recheck_foreign_keys(
     ddl: &mut DdlContext<'_>,
     root: Oid,

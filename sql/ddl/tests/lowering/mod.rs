@@ -57,7 +57,7 @@ fn assert_view_lowers_to(session: &Session, text: &str, expected: &str) {
 }
 
 #[test]
-fn stored_definition_tree_converts_to_same_syntax_as_parsing_its_sql() {
+fn stored_definition_tree_agrees_with_its_sql_text() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     let definitions: Vec<Stored<'_>> = bound::all_stored(catalog).collect();
@@ -138,7 +138,7 @@ fn view_with_long_operator_chain_converts_back_to_its_stored_sql() {
 /// DDL does not update another session's temporary views. The test simulates such a view by keeping
 /// its stored text from before the DDL.
 #[test]
-fn view_stored_before_ddl_follows_renames_or_falls_back_to_its_sql_text() {
+fn stale_view_definition_stays_readable_after_ddl() {
     let mut session = session_with(
         "CREATE VIEW v AS SELECT f FROM u\nCREATE VIEW w AS SELECT ROW(1, NULL)::pair AS r",
     );

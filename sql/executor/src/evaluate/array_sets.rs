@@ -1,5 +1,5 @@
-//! Hashes the array of `= ANY` or `<> ALL` when it is the same for many rows, as a constant or a
-//! parameter is.
+//! Speeds up `= ANY (array)` and `<> ALL (array)` with a hash set of the array's elements. This
+//! applies if many rows use the same array, such as a constant or a parameter.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_all_hashing_lists_matching_equal_and_not_equal_functions() {
+    fn hashable_array_comparisons_pair_each_eq_with_its_ne() {
         let function = |oid| functions::tables::function(oid).expect("built in");
         for (equal, unequal) in COMPARISONS {
             let (equal, unequal) = (function(equal), function(unequal));

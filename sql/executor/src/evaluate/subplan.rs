@@ -275,8 +275,8 @@ impl<'a> Quantifier<'a> {
     }
 
     /// Compares the left operand with one more row of the subquery. Returns the result of ANY or
-    /// ALL if this row decides it. With several columns, the comparison holds for ANY if all column
-    /// tests are true (row equality), and for ALL if at least one is (row inequality).
+    /// ALL if this row decides it. If the rows have several columns, ANY tests row equality, so all
+    /// column tests must be true. ALL tests row inequality, so one true column test is enough.
     fn add(&mut self, row: &[Datum], context: &Context) -> SqlResult<Option<Datum>> {
         let scope = context.scope();
         let decisive = self.all && self.tests.len() > 1;

@@ -161,10 +161,10 @@ pub fn conflicting(
 
 /// Runs a deferred exclusion check on the current version of a row, if the row still exists.
 ///
-/// Until the deferred checks run, the index may hold overlapping ranges. It is still enough to
-/// compare the row with the last entry that starts before its range ends: if any two ranges
-/// overlap, then two that are adjacent in the index overlap. This transaction wrote one of those
-/// two, and the check of that row finds the other.
+/// Until the deferred checks run, the index may hold overlapping ranges. Even so, one comparison is
+/// enough: with the last index entry that starts before the row's range ends. If any two ranges
+/// overlap, then some two adjacent index entries overlap. This transaction wrote one of those two
+/// rows, and the check of that row finds the other.
 pub fn run_deferred(
     env: &dyn Environment,
     target: &Target,
@@ -185,7 +185,7 @@ pub fn run_deferred(
     }
 }
 
-/// The error for a new row that conflicts with an existing one.
+/// The error for a new row that conflicts with an existing row under an exclusion constraint.
 pub fn violation(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -208,7 +208,7 @@ pub fn violation(
     Ok(error)
 }
 
-/// The error for a constraint that cannot be created because two existing rows conflict.
+/// The error for an exclusion constraint that cannot be created because two existing rows conflict.
 pub fn creation_error(
     env: &dyn Environment,
     codec: &RowCodec,

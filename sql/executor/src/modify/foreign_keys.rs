@@ -137,9 +137,9 @@ impl EventQueue {
         Ok(())
     }
 
-    /// Whether the next queued parent row change has the same old key as `change`, and belongs to
-    /// another foreign key on the same child columns. If so, the action of the foreign key that was
-    /// created first must run first.
+    /// Whether the next entry in the queue concerns the same removed or updated parent key as
+    /// `change`, but through a different foreign key on the same child columns. If so, the two
+    /// referential actions must run in the order in which their foreign keys were created.
     fn next_is_same_change(&self, change: &ParentChange) -> bool {
         self.changes.front().is_some_and(|next| {
             let (own, other) = (&change.key, &next.key);
@@ -370,8 +370,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     require_parent(env, &target.relation, key, &check.values, rows)
 }
 
-/// Enforces a foreign key: fails if no parent row has the key `values` and one of the child `rows`
-/// still references that key.
+/// Enforces a foreign key for the key `values`. Fails if one of the child `rows` still references
+/// this key although no parent row has it.
 fn require_parent(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -396,9 +396,9 @@ fn require_parent(
     Err(absent_parent(env, child, key, values)?)
 }
 
-/// Looks up the row that a foreign key references, and returns whether it exists. If so, registers
-/// a conflict check like that of FOR KEY SHARE, so that a concurrent transaction cannot remove the
-/// row.
+/// Looks up the row that a foreign key references, and returns whether it exists. If it exists,
+/// this also registers a conflict check like that of FOR KEY SHARE, so that a concurrent
+/// transaction cannot remove the row.
 fn mark_parent(
     env: &dyn Environment,
     child: &Relation,

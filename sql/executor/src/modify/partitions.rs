@@ -445,8 +445,8 @@ impl<'a> Destination<'_, 'a> {
         }
     }
 
-    /// Like [`Destination::to_leaf_row`], converts a row to the column order of the partition or
-    /// child that stores it, but borrows the row.
+    /// Converts a row to the column order of the partition or child that stores it. Unlike
+    /// [`Destination::to_leaf_row`], it borrows the row.
     pub fn as_leaf_row<'r>(&self, row: &'r [Datum]) -> Cow<'r, [Datum]> {
         match self {
             Destination::Table(_) => Cow::Borrowed(row),

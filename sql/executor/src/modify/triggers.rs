@@ -337,9 +337,9 @@ impl TriggerQueue {
         self.groups.len()
     }
 
-    /// Moves the statement's own AFTER triggers behind those of its WITH queries, which finished
-    /// earlier and must fire first. `first` is the position in `groups` of the statement's first
-    /// entry, and `own` is the number of its entries.
+    /// Reorders the queue so that the AFTER triggers of the statement's WITH queries fire before
+    /// the statement's own, because those queries finished earlier. The statement's own entries
+    /// start at position `first` in `groups`, and `own` is their number.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);

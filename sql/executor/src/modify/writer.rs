@@ -30,8 +30,8 @@ use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
-/// The largest amount that one update may add to a `merge = delta` column as a delta. With this
-/// limit, even 2^31 deltas that commit during one transaction change the column by at most 2^62.
+/// The largest amount that one update may add to a `merge = delta` column as a delta. Even if 2^31
+/// such deltas commit while one transaction is running, they change the column by at most 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
 /// The largest absolute value at which a `merge = delta` column is still updated by deltas. This
 /// leaves room in a `bigint` for concurrent deltas that add up to 2^62.
@@ -255,8 +255,9 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
     }
 
-    /// Copies from `ancestor`'s writer the list of columns that the UPDATE assigns, translated to
-    /// this table's column numbers. This table's `UPDATE OF` triggers need the list.
+    /// Copies the list of columns that the UPDATE assigns from the writer `ancestor`, and
+    /// translates it to this table's column numbers. This table's `UPDATE OF` triggers need the
+    /// list.
     pub(super) fn inherit_assigned_columns(&self, ancestor: &TableWriter<'_>) {
         if self.relation().triggers.is_empty() {
             return;
@@ -276,8 +277,9 @@ impl<'a> TableWriter<'a> {
         self.complete_if(row, |_| Ok(()))
     }
 
-    /// Like [`TableWriter::complete`], computes the row's generated columns and checks its
-    /// constraints. Between these two steps it calls `allowed`, which can reject the row.
+    /// Computes the row's generated columns and checks its constraints, as
+    /// [`TableWriter::complete`] does. Between these two steps it calls `allowed`, which can reject
+    /// the row.
     pub fn complete_if(
         &self,
         row: &mut Row,
@@ -497,9 +499,10 @@ impl<'a> TableWriter<'a> {
     }
 
     /// Whether an update of the row at `key` must check its foreign keys even if their columns are
-    /// unchanged. PostgreSQL does so for a row that the same transaction wrote earlier. That
-    /// matters in two cases: a foreign key is NOT VALID, or the update changes the row's key
-    /// (`moves`), so that an already queued check would find no row under the old key.
+    /// unchanged. PostgreSQL checks them if the same transaction wrote the row earlier. This extra
+    /// check matters in only two cases. The first is a NOT VALID foreign key. The second is an
+    /// update that changes the row's key (`moves`), because an already queued check would find no
+    /// row under the old key.
     fn checks_unchanged_keys(&self, key: &[u8], moves: bool) -> SqlResult<bool> {
         if self.outgoing.iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);

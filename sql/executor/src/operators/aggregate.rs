@@ -26,7 +26,8 @@ use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
     input: Input,
-    /// Whether the helper threads of a scan below the input may aggregate its rows.
+    /// Whether the aggregation may start on the helper threads of a parallel scan below this node,
+    /// with each helper aggregating the rows that it reads.
     is_partial: bool,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
@@ -172,8 +173,8 @@ impl Group {
     }
 }
 
-/// Spills to one file the rows that the aggregates of all `groups` have buffered for ORDER BY or
-/// DISTINCT.
+/// Moves buffered aggregate inputs from memory to one spill file, for all `groups`. An aggregate
+/// buffers its inputs if it has ORDER BY or DISTINCT.
 fn spill_groups(
     groups: &mut [Group],
     aggregates: &[Aggregate],
@@ -474,8 +475,10 @@ impl AggregateState {
         self.take_table(table, node, context)
     }
 
-    /// Aggregates the output of a pipeline. Its scan returns partial groups and unprocessed rows in
-    /// the order of a serial scan.
+    /// Aggregates the input with the help of a parallel scan. `pipeline` holds the operators
+    /// between that scan and this aggregation. The scan returns groups that its helper threads have
+    /// partially aggregated, and rows that this thread must still process. Both arrive in the order
+    /// of a serial scan.
     fn hash_pipeline(
         &mut self,
         table: &mut Table,

@@ -158,7 +158,8 @@ impl Table {
         self.chains.find(hash, equals).copied()
     }
 
-    /// The rows that match the keys of a left row, in input order.
+    /// Returns the right rows in the hash table whose join keys equal `keys`, the keys of a left
+    /// row. They are returned in input order.
     pub fn matches<'a>(
         &'a self,
         keys: &BorrowedKeys<'_>,
@@ -240,9 +241,10 @@ impl HashJoinState {
         &mut self.left.node
     }
 
-    /// Builds the hash table, and returns the pipeline of the left side with the step that probes
-    /// the table. Returns `None` if a join has spilled or has read left rows ahead. The caller then
-    /// continues with [`HashJoinState::next`].
+    /// Builds the hash table, and converts this join to a stage of a `Pipeline`. Returns the
+    /// pipeline for the left input, and the step that probes the table. Returns `None` if this join
+    /// or one below it has spilled or has already buffered left rows. The caller then continues
+    /// with [`HashJoinState::next`].
     pub(crate) fn open_pipeline(
         &mut self,
         join: &HashJoin,
@@ -260,8 +262,9 @@ impl HashJoinState {
             return Ok(None);
         };
         let mut table = self.table.take().ok_or_else(|| internal("a hash table is missing"))?;
-        // The reservation stays with the statement's thread, so that its release does not depend on
-        // when the helper threads end.
+        // Move the hash table's memory reservation to `held`, which the statement's thread owns.
+        // Helper threads share the table, and releasing the reservation must not depend on when
+        // they end.
         held.push(std::mem::replace(&mut table.reservation, Reservation::new(context.memory())));
         self.phase = Phase::Done;
         Ok(Some((below, Step::Probe(pipeline::Probe::new(join, output, table)))))

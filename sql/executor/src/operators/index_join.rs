@@ -17,8 +17,8 @@ use crate::ranges::{KeyRange, scan_ranges};
 /// The index join works in rounds, each of which looks up one batch of left rows. A round ends
 /// early once its lookups have returned this many index entries.
 const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
-/// The number of index entries that a semi- or anti-join with a condition first reads for a left
-/// row. It tests these entries for a match before it reads more.
+/// A semi- or anti-join with a join condition needs only one match per left row. So it first reads
+/// only this many index entries for the row, and tests them before it reads more.
 const FIRST_CANDIDATES: Threshold = Threshold::new(16, 1..=2);
 
 pub struct IndexJoinState {
@@ -237,9 +237,12 @@ impl Probe {
 
 /// Joins one batch of left rows with the right rows that the index lookups found for them. For each
 /// right row, `owners` holds the position of its left row; these positions are ascending.
-/// `first_has_matched` says that the first left row already matched in an earlier batch, and
-/// `last_continues` that the last one's lookup continues in the next batch. Returns the joined
-/// rows, and whether the last left row has matched.
+///
+/// The lookup for one left row can span several batches. `first_has_matched` says that the first
+/// left row already matched in an earlier batch. `last_continues` says that the lookup for the last
+/// left row continues in the next batch.
+///
+/// Returns the joined rows, and whether the last left row has matched.
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,

@@ -91,10 +91,10 @@ fn mode_and_class(table: &LockTarget) -> (Mode, ConflictClass) {
     match table.strength {
         LockStrength::Update => (Mode::Update, ConflictClass::Exclusive),
         LockStrength::NoKeyUpdate => (Mode::NoKeyUpdate, ConflictClass::NonKeyUpdate),
-        // FOR SHARE normally registers the conflict class `Delta`, which conflicts with every
-        // concurrent write except a delta (an increment of a `merge = delta` column). If the table
-        // has such columns, FOR SHARE must conflict with deltas too, so it uses the stronger class
-        // `NonKeyUpdate`.
+        // FOR SHARE normally registers its row with the conflict class `Delta`. That class
+        // conflicts with every concurrent write except an increment of a `merge = delta` column. If
+        // the table has such columns, FOR SHARE must conflict with increments too, so it uses the
+        // stronger class `NonKeyUpdate`.
         LockStrength::Share if table.relation.live_columns().any(|one| one.merges_deltas()) => {
             (Mode::Share, ConflictClass::NonKeyUpdate)
         }

@@ -34,7 +34,7 @@ const PARTS_PER_THREAD: usize = 16;
 /// The maximum total size, in bytes, of the batches that the helper threads of a parallel scan read
 /// ahead.
 const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
-/// A batch of a parallel scan ends once its rows take this many bytes.
+/// A batch of a parallel scan is full once the size of its rows reaches this many bytes.
 const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
 /// The maximum number of rows in one batch that a parallel scan reads.
 const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
@@ -55,7 +55,8 @@ pub struct RowReader {
     pub key_filters: Arc<[KeyFilter]>,
     /// The partial aggregation to apply to each batch.
     pub partial: Option<Arc<PartialProgram>>,
-    /// The bound pushed down by a parent top-N.
+    /// The bound from a top-N sort (ORDER BY with LIMIT) above this scan. Rows that sort after the
+    /// bound are discarded.
     pub top_bound: Option<Arc<TopBound>>,
 }
 
@@ -66,7 +67,8 @@ pub enum PartBatch {
     Groups(Vec<PartialGroup>, usize),
 }
 
-/// The extent of one read from a cursor.
+/// The number of rows and bytes that one read from a scan cursor returned, and whether more rows
+/// may follow.
 #[derive(Default)]
 struct Read {
     rows: usize,
@@ -78,8 +80,9 @@ struct Read {
 }
 
 impl RowReader {
-    /// Reads up to `limit` rows, and calls `each` with the key, the size and the value of those
-    /// that no parent operator has ruled out.
+    /// Reads up to `limit` rows, and calls `each` with the key, size and value of each row. Skips
+    /// rows that fail a hash join's Bloom filter, and rows that sort too late for a top-N sort
+    /// above the scan.
     pub fn visit(
         &self,
         cursor: &mut dyn ScanCursor,
@@ -119,8 +122,8 @@ impl RowReader {
     ) -> SqlResult<Read> {
         let decoded_bytes = self.columns.len() * size_of::<Datum>();
         let mut read = Read { more: true, ..Read::default() };
-        // Read at most 128 rows between checks of the limits, because a single row can be as large
-        // as the byte limit of a batch.
+        // Read at most 128 rows at a time before checking the batch's limits again. Rows can be
+        // large: a single one can reach the batch's byte limit.
         while read.more
             && read.rows < PART_ROWS.get()
             && read.bytes < BATCH_BYTES.get()
@@ -149,7 +152,7 @@ impl RowReader {
             })?;
             return Ok(((read.rows > 0).then_some(PartBatch::Rows(rows)), read));
         };
-        // The rows lie one after the other in a single buffer.
+        // Decode the values of all rows of the batch into a single buffer, row after row.
         let mut values: Vec<Datum> = Vec::new();
         let read = self.visit_batch(cursor, |key, view| {
             for &column in &*self.columns {
@@ -187,12 +190,13 @@ struct Shared {
     reader: RowReader,
     env: Arc<dyn Environment>,
     parts: Vec<Part>,
-    /// The index in `parts` of the part of the scan's key range whose batches the statement's
-    /// thread is currently returning.
+    /// The scan's key range is split into `parts`. This is the index of the part that the
+    /// statement's thread is currently returning rows from.
     at: AtomicUsize,
     ahead_bytes: AtomicUsize,
     helpers: AtomicUsize,
-    /// Rows examined since the last [`ParallelScan::take_looked_at`].
+    /// The number of rows that all threads have examined since the last call of
+    /// [`ParallelScan::take_looked_at`].
     looked_at: AtomicU64,
     /// Whether every unfinished part of the scan has been claimed by a thread, so that more helpers
     /// would have no work.

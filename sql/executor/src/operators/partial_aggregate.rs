@@ -34,12 +34,12 @@ use crate::keys::{FastMap, borrowed_keys, same};
 const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;
-/// The maximum number of hash table rows that one batch may visit. It bounds the time for which a
-/// helper works on after its scan was dropped.
+/// The maximum number of matching rows that the hash joins may visit for one batch of scanned rows.
+/// This limits how long a helper thread keeps working after its scan has been dropped.
 const VISITS_MAX: Threshold = Threshold::new(1 << 20, 8..=512);
 
-/// The description of an aggregation, as the helper threads of a parallel scan need it to aggregate
-/// their own batches.
+/// What the helper threads of a parallel scan need in order to aggregate the rows that they read:
+/// the grouping keys, the aggregates, and the operators between the scan and the aggregation.
 pub struct PartialProgram {
     pipeline: Pipeline,
     keys: Vec<Expr>,
@@ -193,7 +193,7 @@ impl BatchGroups<'_> {
     fn add(&mut self, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
         let (grouping, groups) = (self.grouping, &mut self.groups);
         let keys = borrowed_keys(grouping.keys, row, scope)?;
-        // The sets are visited in the same order as in a serial aggregation.
+        // Visit the grouping sets in the same order as a serial aggregation does.
         for (set, in_set) in grouping.sets.iter().enumerate().rev() {
             let is_same_group = |position: &usize| {
                 let group = &groups[*position];
@@ -224,8 +224,9 @@ impl BatchGroups<'_> {
             for (call, aggregate) in groups[position].calls.iter_mut().zip(grouping.aggregates) {
                 match call.add(aggregate, row, scope) {
                     Ok(_) => {}
-                    // The statement's thread hits the same error in the unaggregated rows, and
-                    // marks the row's group as failed.
+                    // This error fails only the row's group, not the statement. Give up on
+                    // aggregating this batch here. The statement's thread will aggregate its rows,
+                    // hit the same error, and mark the group as failed.
                     Err(error) if grouping.marks(&error) => {
                         self.refusal = Some(Refusal::FailedGroup);
                         return Ok(false);

@@ -1,4 +1,5 @@
-//! The filters, projections and hash probes between a scan and an aggregation, as one loop.
+//! Runs the filters, projections and hash join probes between a scan and an aggregation in a single
+//! loop.
 //!
 //! Once the hash tables are built, a [`Pipeline`] takes the place of these operators. It passes one
 //! row at a time through its stages, each of which reuses one buffer. The statement's thread and
@@ -18,7 +19,8 @@ use crate::evaluate::{Scope, evaluate, is_true};
 use crate::inspect::{is_infallible, is_pushable};
 use crate::keys::borrowed_keys;
 
-/// The stages that a scanned row passes, from the scan upwards.
+/// The filters, projections and hash join probes above a scan, combined into one sequence of
+/// stages. Each scanned row passes through the stages in order.
 #[derive(Default)]
 pub struct Pipeline {
     stages: Vec<Stage>,
@@ -26,7 +28,8 @@ pub struct Pipeline {
 
 struct Stage {
     step: Step,
-    /// The address of the plan node that this stage replaces.
+    /// The address of the plan node whose work this pipeline stage does. EXPLAIN ANALYZE reports
+    /// the stage's row counts for that node.
     node: usize,
     input_rows: AtomicU64,
     output_rows: AtomicU64,
@@ -38,7 +41,8 @@ pub enum Step {
     Probe(Probe),
 }
 
-/// The probe phase of a hash join whose right side is in memory.
+/// A pipeline stage that joins each left row with its matches in the in-memory hash table of a hash
+/// join.
 pub struct Probe {
     table: Arc<Table>,
     keys: Vec<Expr>,
@@ -47,21 +51,22 @@ pub struct Probe {
     right_width: usize,
 }
 
-/// The rows that a probe returns for a left row.
+/// The rows that a hash join outputs for one left row. This depends on the kind of join.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ProbeOutput {
-    /// One row per match.
+    /// Inner join: outputs one row per match.
     Pairs,
-    /// One row per match, or else the left row padded with NULLs.
+    /// Left join: outputs one row per match. A left row without a match is padded with NULLs.
     PairsOrPadded,
-    /// The left row, if it has a match.
+    /// Semi-join: outputs the left row if it has a match.
     Matched,
-    /// The left row, if it has no match.
+    /// Anti-join: outputs the left row if it has no match.
     Unmatched,
 }
 
 impl ProbeOutput {
-    /// Returns `None` for a join that needs more than the matches of each left row.
+    /// Returns the output for this kind of join. Returns `None` if the join cannot be computed from
+    /// each left row's matches alone, as for a RIGHT or FULL join or NOT IN.
     pub fn of(kind: JoinKind) -> Option<ProbeOutput> {
         match kind {
             JoinKind::Inner => Some(ProbeOutput::Pairs),
@@ -85,13 +90,15 @@ impl Probe {
     }
 }
 
-/// Returns the scan at the bottom of `plan`, if a pipeline can replace all operators above it.
+/// Returns the scan at the bottom of `plan`, if all operators above the scan can run as one
+/// `Pipeline` on the scan's helper threads.
 pub fn scan_below<'a>(plan: &'a Plan, context: &Context) -> Option<&'a Plan> {
     let mut below = plan;
     loop {
         if let Operator::Scan(scan) = &below.operator {
-            // A user-defined function may raise notices or depend on the session, so a statement
-            // that calls one keeps its operators on the statement's thread.
+            // A user-defined function may raise notices or depend on the session. So if the
+            // statement calls one, the operators above the scan must not run on the scan's helper
+            // threads.
             let allows_stages =
                 || context.statement().routines.is_empty() && scan.filter.iter().all(is_pushable);
             let is_usable = scan.limit.is_none() && (std::ptr::eq(below, plan) || allows_stages());
@@ -116,7 +123,8 @@ pub fn scan_below<'a>(plan: &'a Plan, context: &Context) -> Option<&'a Plan> {
 }
 
 impl Pipeline {
-    /// Appends the stage that replaces the node `plan`.
+    /// Appends a stage to the pipeline. The stage performs `step`, which is the work of the plan
+    /// node `plan`.
     pub fn then(mut self, plan: &Plan, step: Step) -> Pipeline {
         self.stages.push(Stage {
             step,
@@ -127,7 +135,8 @@ impl Pipeline {
         self
     }
 
-    /// The expressions of all stages.
+    /// Returns all expressions that the pipeline's filters, projections and hash join probes
+    /// evaluate.
     pub fn expressions(&self) -> Vec<&Expr> {
         let mut all: Vec<&Expr> = Vec::new();
         for stage in &self.stages {
@@ -140,7 +149,8 @@ impl Pipeline {
         all
     }
 
-    /// Starts a run, which stops once it has visited `visits_max` rows of hash tables.
+    /// Creates the state with which one thread passes rows through this pipeline. Processing stops
+    /// early if the hash joins visit more than `visits_max` matching rows in total.
     pub fn run<'a>(&'a self, scope: &'a Scope<'a>, visits_max: u64) -> Run<'a> {
         Run {
             stages: &self.stages,
@@ -152,7 +162,8 @@ impl Pipeline {
         }
     }
 
-    /// Adds the rows of all finished runs to the counts of EXPLAIN ANALYZE.
+    /// Reports how many rows each stage of the pipeline has returned or filtered out, for EXPLAIN
+    /// ANALYZE.
     pub fn report(&self, context: &Context) {
         for stage in &self.stages {
             let output = stage.output_rows.load(Ordering::Relaxed);
@@ -165,22 +176,25 @@ impl Pipeline {
     }
 }
 
-/// One thread's pass over some of the scanned rows.
+/// The state of one thread while it passes scanned rows through a `Pipeline`: its row buffers and
+/// its counters.
 pub struct Run<'a> {
     stages: &'a [Stage],
     scope: &'a Scope<'a>,
-    /// The output row of each stage.
+    /// A reusable buffer for each stage of the pipeline, which holds the row that the stage
+    /// outputs.
     buffers: Vec<Row>,
-    /// The number of rows that have entered each stage, and last those that have left the pipeline.
+    /// Element `i` counts the rows that have entered stage `i`. One extra element at the end counts
+    /// the rows that have left the last stage.
     rows: Vec<u64>,
     visits: u64,
     visits_max: u64,
 }
 
 impl Run<'_> {
-    /// Passes a scanned row through the stages, and calls `sink` with each resulting row. Returns
-    /// `false` if the run has stopped, because `sink` returned `false` or too many rows of hash
-    /// tables were visited.
+    /// Passes a scanned row through the pipeline's stages, and calls `sink` with each resulting
+    /// row. Returns `false` if processing stopped early. That happens if `sink` returns `false`, or
+    /// if the hash joins have visited more than `visits_max` matching rows in total.
     pub fn push(
         &mut self,
         row: &[Datum],
@@ -189,7 +203,8 @@ impl Run<'_> {
         self.enter(0, row, sink)
     }
 
-    /// Counts the rows of this run. The caller drops a run instead if it discards the results.
+    /// Adds this thread's row counts to the pipeline's totals, for EXPLAIN ANALYZE. A caller that
+    /// discards the output rows must not call this.
     pub fn finish(self) {
         for (stage, rows) in self.stages.iter().zip(self.rows.windows(2)) {
             stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);
@@ -225,8 +240,8 @@ impl Run<'_> {
         Ok(continues)
     }
 
-    /// Joins `left` with its matches, and passes the results to the stage `next`. `pair` is an
-    /// empty buffer.
+    /// Joins the row `left` with its matches in the hash table, and passes the results to the
+    /// pipeline stage number `next`. `pair` is an empty buffer in which to build the joined rows.
     fn probe(
         &mut self,
         probe: &Probe,

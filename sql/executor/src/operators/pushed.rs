@@ -65,9 +65,9 @@ enum Operand {
     Parameter(usize),
 }
 
-/// Like [`direct::test_of`], maps the OID of a comparison function to the comparison that it
-/// performs. It also accepts `=` and `<>` of `char(n)`, whose operands are compared without
-/// trailing blanks.
+/// Maps the OID of a comparison function to the comparison that it performs. Unlike
+/// [`direct::test_of`], it also accepts `=` and `<>` of `char(n)`, whose operands are compared
+/// without trailing blanks.
 fn test_of(function: Oid) -> Option<Test> {
     match function {
         1048 => Some(Test::Equal),

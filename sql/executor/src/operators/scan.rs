@@ -68,7 +68,8 @@ pub struct ScanState {
     /// Set once a vector search has read the whole index and still found too few rows. The scan
     /// then continues with the table's rows that have no entry in the vector index.
     is_beyond_lists: bool,
-    /// Examined rows not yet reported to the statistics.
+    /// The number of examined rows that have not yet been added to the table's cumulative
+    /// statistics.
     unreported_rows: u64,
     /// The number of rows examined since the current sequential scan of the whole table began.
     scanned_rows: u64,
@@ -107,7 +108,8 @@ impl ScanState {
         }
     }
 
-    /// Lets the scan discard the rows that a parent top-N has ruled out.
+    /// Gives the scan the bound of a top-N sort (ORDER BY with LIMIT) above it. The scan can then
+    /// discard rows that sort too late to be in the result.
     pub fn set_top_bound(&mut self, bound: &Arc<TopBound>) {
         if !self.started {
             self.top_bound = Some(Arc::clone(bound));
@@ -148,7 +150,9 @@ impl ScanState {
         if let Some(prepared) = &mut self.prepared {
             prepared.reader.key_filters = std::mem::take(&mut self.key_filters).into();
             prepared.reader.partial = self.partial.take().filter(|_| scan.limit.is_none());
-            // A filter that runs after decoding must see every row, because it may be volatile.
+            // Apply the top-N sort's bound only if the scan has no filter, or if storage evaluates
+            // the filter. Any other filter may be volatile, so no row may be discarded before it
+            // runs.
             let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
             prepared.reader.top_bound = self.top_bound.take().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {
@@ -179,7 +183,8 @@ impl ScanState {
         }
         let batch = self.next_inner(scan, context);
         if let (Ok(None), Some(prepared)) = (&batch, &mut self.prepared) {
-            // The program holds the hash tables of its joins, which are no longer needed.
+            // The scan has ended. Drop the state of the partial aggregation, to free the hash
+            // tables of its joins.
             prepared.reader.partial = None;
         }
         let rows = std::mem::take(&mut self.unreported_rows);

@@ -24,10 +24,10 @@ impl ValuesState {
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
-        // A volatile user-defined function must see the rows that the statement has written so far,
-        // so end the batch before a row that may call one. Assume that a subquery calls one if the
-        // statement uses any user-defined function: `routines` also lists the functions that
-        // subqueries call.
+        // End the batch before a row that may call a volatile user-defined function, because such a
+        // function must see the rows that the statement has written so far. `routines` lists all
+        // user-defined functions of the statement, including those in subqueries. If it is not
+        // empty, assume that every subquery calls a volatile one.
         let has_routines = !context.statement().routines.is_empty();
         let sees_earlier_rows = |expression: &Expr| {
             calls_volatile_routine(expression) || has_routines && has_subplan(expression)

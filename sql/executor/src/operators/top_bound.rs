@@ -1,9 +1,10 @@
-//! The sort keys that a row must beat to enter a top-N, pushed down into a scan.
+//! Lets a scan discard rows early for a top-N sort (ORDER BY with LIMIT) above it.
 //!
-//! The top-N publishes the keys of the last row that it would return so far. The scan's threads
-//! decode only the sort keys of a row, and discard it if it sorts later. The published row precedes
-//! all unread rows in scan order, and the bound only tightens. The scan therefore discards only
-//! rows that the top-N would discard itself, and ties keep their order.
+//! The sort publishes a bound: the sort keys of the last row that it would return so far. The
+//! scan's threads decode only the sort keys of a row, and discard the row if it sorts after the
+//! bound. The published row precedes all unread rows in scan order, and the bound only tightens.
+//! The scan therefore discards only rows that the sort would discard itself, and ties keep their
+//! order.
 
 use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicU64};
@@ -18,21 +19,24 @@ use crate::keys::{SortOrder, plain_columns};
 
 pub struct TopBound {
     order: SortOrder,
-    /// The positions of the sort keys in the input of the top-N.
+    /// The positions of the sort keys in the input rows of the top-N sort.
     input_columns: Vec<usize>,
-    /// The positions of the sort keys in the output of the scan.
+    /// The positions of the top-N sort's keys in the rows that the scan outputs.
     scan_columns: Vec<usize>,
     with_ties: bool,
-    /// The addresses of the scan and of the projections above it.
+    /// The addresses of the plan nodes that a discarded row skips: the scan, and the projections
+    /// between the scan and the top-N sort.
     nodes: Vec<usize>,
-    /// The sort keys of the last wanted row; `None` until the top-N has enough rows.
+    /// The current bound: the sort keys of the last row that the top-N sort would return so far.
+    /// `None` until the sort has enough rows.
     keys: Mutex<Option<Arc<[Datum]>>>,
     discarded: AtomicU64,
 }
 
 impl TopBound {
-    /// Returns `None` unless the sort keys are plain columns of a scan, and no expression is
-    /// computed between the scan and the top-N.
+    /// Creates the bound with which a top-N sort lets the scan below it discard rows. Returns
+    /// `None` unless the sort keys are plain columns of that scan, and no expression is computed
+    /// between the scan and the sort.
     pub fn new(input: &Plan, keys: &[SortKey], with_ties: bool) -> Option<TopBound> {
         let column_of = |key: &SortKey| plain_columns(std::slice::from_ref(&key.expression))?.pop();
         let input_columns: Vec<usize> = keys.iter().map(column_of).collect::<Option<_>>()?;
@@ -63,19 +67,22 @@ impl TopBound {
         })
     }
 
-    /// Makes `row`, an input row of the top-N, the bound.
+    /// Tightens the bound to the sort keys of `row`, so that the scan discards rows that sort after
+    /// it. `row` is an input row of the top-N sort.
     pub fn publish(&self, row: &[Datum]) {
         let keys = self.input_columns.iter().map(|&column| row[column].clone()).collect();
         *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(keys);
     }
 
-    /// The sort keys that were published last.
+    /// The current bound: the sort keys of the last row that the top-N sort would return so far.
+    /// `None` until the sort has enough rows.
     pub fn keys(&self) -> Option<Arc<[Datum]>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the published `keys` rule out a scanned row. `decode` returns a column of that row,
-    /// and is called only until a sort key differs.
+    /// Whether a scanned row sorts too late to be in the result of the top-N sort. `keys` is the
+    /// current bound. `decode` returns one column of the row; columns are decoded only up to the
+    /// first sort key that differs from the bound.
     #[inline]
     pub fn rejects(
         &self,
@@ -96,7 +103,8 @@ impl TopBound {
         self.discarded.fetch_add(rows, atomic::Ordering::Relaxed);
     }
 
-    /// Counts the discarded rows in EXPLAIN ANALYZE as if they had reached the top-N.
+    /// Adds the rows that the scan discarded because of this bound to the row counts of EXPLAIN
+    /// ANALYZE, as if they had reached the top-N sort.
     pub fn report(&self, context: &Context) {
         let rows = self.discarded.load(atomic::Ordering::Relaxed);
         for &node in &self.nodes {

@@ -113,7 +113,9 @@ impl TopNState {
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
-    /// Gives the scan below this operator a bound, if the plan allows one.
+    /// Lets the scan below this top-N sort discard rows that sort too late to be in the result.
+    /// Returns the bound that the sort and the scan share, or `None` if the plan does not allow
+    /// this.
     fn push_bound(
         &mut self,
         input: &Plan,
@@ -141,8 +143,8 @@ impl TopNState {
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
         // If the input is already sorted by the leading sort keys, reading can stop early.
-        // `last_group` holds the keys of the `count`th row read, and reading stops at the first
-        // later row with other leading keys.
+        // `last_group` holds the keys of row number `count`. Reading stops at the first later row
+        // whose leading keys differ from these.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

@@ -24,8 +24,8 @@ pub struct Search {
     /// The key ranges of the vector index's clusters that have not been read yet.
     lists: VecDeque<(Bytes, Bytes)>,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// The minimum number of further clusters to read from the front of `lists`, even if enough
-    /// rows have already been found.
+    /// The number of clusters at the front of `lists` that must still be read, even if enough rows
+    /// have already been found.
     least: usize,
     /// The number of rows that the search still has to find.
     wanted: u64,
@@ -89,9 +89,9 @@ impl Search {
     }
 
     /// Queues the clusters ("lists") of a vector index for reading, nearest to `vector` first. The
-    /// search's effort setting determines how many of the nearest clusters must be read. These are
-    /// inserted among the first `self.least` entries of the queue, which are always read. The
-    /// others go to the end, and are read only if too few rows were found.
+    /// first `self.least` entries of the queue are always read. The nearest clusters are added to
+    /// that part of the queue; the search's effort setting says how many. The other clusters go to
+    /// the end, and are read only if too few rows were found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {

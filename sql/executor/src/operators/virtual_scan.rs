@@ -42,8 +42,8 @@ const STABLE_CATALOGS: [&str; 17] = [
     "pg_type",
 ];
 
-/// The system catalogs of which this statement has made a large scan. The first such scan only adds
-/// the entry `None`; the second caches the catalog's rows.
+/// This statement's cache of the rows of system catalogs, by catalog OID. The first large scan of a
+/// catalog only adds the entry `None`. The second large scan caches the catalog's rows.
 #[derive(Default)]
 pub struct CachedCatalogs(FastMap<Oid, Option<CachedCatalog>>);
 

@@ -30,9 +30,9 @@ pub struct WindowState {
     /// window function for these rows.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
-    /// Set if results are returned before the whole partition has been read, by computing them over
-    /// growing prefixes of it. Holds how far beyond the current row the window functions read, and
-    /// the length of the next prefix.
+    /// Set if the window functions are computed over growing prefixes of a partition, so that
+    /// results can be returned before the whole partition has been read. The first value says how
+    /// far past the current row the functions read. The second is the length of the next prefix.
     early: Option<(Lookahead, usize)>,
     prefix: Option<PartitionPrefix>,
 }

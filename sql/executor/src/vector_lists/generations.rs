@@ -86,8 +86,9 @@ impl State {
         })
     }
 
-    /// Reads the vector index's sets of cluster centres ("generations") that still have entries:
-    /// the current set, then the set from the previous training if its entries still exist.
+    /// Reads the vector index's generations. A generation is the set of cluster centres from one
+    /// training. Returns the current generation, followed by the previous one if that still has
+    /// index entries.
     pub fn generations(
         &self,
         class: VectorClass,

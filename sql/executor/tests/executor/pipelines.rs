@@ -1,5 +1,6 @@
-//! Work that moves to the threads of a scan returns the same rows, in the same order and with the
-//! same row counts, as the ordinary operators over a list of values.
+//! Tests operators that run on the helper threads of a parallel scan. Each test compares them with
+//! the ordinary operators, which it runs over a list of values. The rows, their order and the row
+//! counts of EXPLAIN ANALYZE must be the same.
 
 use std::sync::Arc;
 
@@ -62,8 +63,8 @@ impl Numbers {
         plan
     }
 
-    /// Returns the result of `root`, and the rows, loops and removed rows of each node on the way
-    /// down to the source.
+    /// Runs the plan `root`. Returns its result rows, and three EXPLAIN ANALYZE counters for each
+    /// plan node from the root down: rows returned, loops, and rows removed by a filter.
     fn run(&self, root: Plan) -> (Vec<Row>, Vec<[u64; 3]>) {
         let statement = statement(root, StatementKind::Select);
         let env = Arc::clone(&self.env) as Arc<dyn Environment>;
@@ -82,9 +83,10 @@ impl Numbers {
         (rows, nodes.map(counts).collect())
     }
 
-    /// Compares the plan that `build` makes over the scan with the one over a list of values. The
-    /// counts of the source itself are left out, because a join's Bloom filter lowers those of a
-    /// scan.
+    /// Builds a plan with `build` twice, once over the table scan and once over a list of the same
+    /// rows. Asserts that both plans give the same result and the same row counts per node. The
+    /// counts of the bottom node are not compared, because a join's Bloom filter lowers the row
+    /// count of a scan.
     fn assert_same(&self, case: &str, build: impl Fn(Plan) -> Plan) {
         let (found, mut found_counts) = self.run(build(self.scan()));
         let (expected, mut expected_counts) = self.run(build(values(&self.rows)));
@@ -107,12 +109,14 @@ fn input_of(plan: &Plan) -> Option<&Plan> {
     }
 }
 
-/// The built-in `int4lt`, which is leakproof, unlike [`LESS`].
+/// Returns the built-in `<` function for integers, `int4lt`. Unlike the test function [`LESS`], it
+/// is leakproof.
 fn less() -> &'static FunctionDef {
     functions::tables::all_functions().find(|function| function.oid == 66).expect("built in")
 }
 
-/// Joins column `key` of `left` with the first of the two columns of `right`.
+/// Builds a hash join of `left` with the two-column rows `right`. It matches column `key` of `left`
+/// against the first column of `right`.
 fn join(left: Plan, key: usize, right: &[Row], kind: JoinKind, condition: Option<Expr>) -> Plan {
     let is_left_only = matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
     let width = left.columns.len() + if is_left_only { 0 } else { 2 };
@@ -145,7 +149,7 @@ fn dimension() -> Vec<Row> {
 }
 
 #[test]
-fn aggregation_over_each_join_kind_matches_serial_operators() {
+fn parallel_aggregation_is_correct_over_each_join_kind() {
     use JoinKind::{Anti, Full, Inner, Left, NullAwareAnti, Right, Semi};
     let numbers = Numbers::new(BUDGET);
     for kind in [Inner, Left, Semi, Anti, Right, Full, NullAwareAnti] {
@@ -161,9 +165,10 @@ fn aggregation_over_each_join_kind_matches_serial_operators() {
 }
 
 #[test]
-fn pipeline_of_several_stages_matches_serial_operators() {
+fn parallel_operator_pipeline_matches_serial_execution() {
     let numbers = Numbers::new(BUDGET);
-    // Grouping by column 0 makes too many groups, so the statement's thread runs the pipeline.
+    // Grouping by column 0 makes too many groups for partial aggregation on the helper threads, so
+    // the statement's thread runs the joins and filters itself.
     for keys in [&[][..], &[1], &[2, 4], &[0]] {
         numbers.assert_same(&format!("{keys:?}"), |source| {
             let input = Box::new(join(source, 1, &dimension(), JoinKind::Left, None));
@@ -190,7 +195,7 @@ fn aggregation_over_spilled_join_matches_serial_operators() {
 }
 
 #[test]
-fn join_that_read_its_probe_side_ahead_keeps_those_rows() {
+fn parallel_hash_join_keeps_buffered_probe_rows() {
     Numbers::new(BUDGET).assert_same("read ahead", |source| {
         let mut joined = join(source, 1, &dimension(), JoinKind::Inner, None);
         if let Operator::HashJoin(join) = &mut joined.operator {
@@ -201,8 +206,9 @@ fn join_that_read_its_probe_side_ahead_keeps_those_rows() {
 }
 
 #[test]
-fn batch_with_too_many_matches_is_joined_by_the_statement() {
-    // Only block 30 matches, and half of its 500 rows visit more rows than one batch may.
+fn parallel_join_with_too_many_matches_falls_back_to_serial() {
+    // Only the 500 scanned rows with `block` = 30 match, and each has 4,400 matches. Even half of
+    // these rows exceed the number of matches that a helper thread may visit for one batch.
     let repeated: Vec<Row> = (0..4_400).map(|number| ints(&[30, number])).collect();
     let numbers = Numbers::new(BUDGET);
     let joined = join(numbers.scan(), 2, &repeated, JoinKind::Left, None);
@@ -247,13 +253,13 @@ fn top_n_over_scan_keeps_ties_and_their_order() {
 }
 
 #[test]
-fn rows_discarded_for_top_n_count_as_output_of_their_nodes() {
+fn explain_analyze_counts_rows_discarded_by_top_n_pushdown() {
     let build = |source| {
         let expressions = vec![constant(7), column(0), column(1)];
         let projected = plan(Operator::Project { input: Box::new(source), expressions }, 3);
         top(projected, &[ascending(2)], 10, true)
     };
-    // The small budget makes the top-N spill its ties.
+    // With the small budget, the top-N sort must spill the rows that it keeps for WITH TIES.
     for budget in [BUDGET, 32 << 10] {
         let numbers = Numbers::new(budget);
         numbers.assert_same(&format!("{budget}"), build);

@@ -192,7 +192,7 @@ fn spilled_cte_can_be_scanned_twice() {
 }
 
 #[test]
-fn select_list_set_functions_run_in_lockstep() {
+fn set_returning_functions_in_select_list_advance_together() {
     let items = vec![
         ProjectSetItem::Plain(column(0)),
         ProjectSetItem::Set(series(constant(1), column(0))),

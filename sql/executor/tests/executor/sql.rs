@@ -152,7 +152,7 @@ fn sql_statements_run_end_to_end() {
 }
 
 #[test]
-fn spilling_preserves_results_of_windows_ordered_aggregates_and_not_in() {
+fn spilling_does_not_change_sql_query_results() {
     let (large, tiny) = (Catalog::new(), Catalog::with_budget(24_000));
     let rows = "(SELECT g AS id, nullif(g * 7 % 500, 3) AS a, 'v' || g * 13 % 1700 AS b \
                 FROM generate_series(1, 3000) g) r";

@@ -162,7 +162,7 @@ fn window_frames_match_reference_implementation() {
 }
 
 #[test]
-fn ranking_functions_handle_peers() {
+fn window_ranking_functions_handle_tied_rows() {
     static ROW_NUMBER: functions::FunctionDef = window_function("row_number");
     static RANK: functions::FunctionDef = window_function("rank");
     static DENSE_RANK: functions::FunctionDef = window_function("dense_rank");

@@ -14,7 +14,7 @@ fn mix([mut a, mut b, mut c]: [u32; 3]) -> [u32; 3] {
         b = b.wrapping_sub(a) ^ a.rotate_left(second);
         a = a.wrapping_add(c);
         // Rotate the three state words, so that the next half of the mixing round applies the same
-        // steps to them in other roles.
+        // steps to different words.
         (a, b, c) = (c, a, b);
     }
     [a, b, c]

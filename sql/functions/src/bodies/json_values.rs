@@ -75,9 +75,9 @@ pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Ve
     Ok(Some(steps))
 }
 
-/// Reads the path argument of a function that modifies the JSON document `value`. If a path element
-/// is NULL and the elements before it lead to an object or array, this is an error. In any other
-/// case a NULL element makes this return `None`, and the caller leaves the document unchanged.
+/// Reads the path argument of a function that modifies the JSON document `value`. A NULL path
+/// element is an error if the elements before it lead to an object or array. For any other NULL
+/// element, the result is `None` and the caller leaves the document unchanged.
 fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Option<Vec<String>>> {
     let path = array(arguments, 1)?;
     if path.dimensions.len() > 1 {

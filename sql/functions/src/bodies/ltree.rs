@@ -43,8 +43,8 @@ const DESCENDANT: Test = |path, other| Ok(is_ancestor(other, path));
 const LQUERY: Test = |path, query| Ok(PathQuery::parse(query)?.matches(path));
 const LTXTQUERY: Test = |path, query| Ok(TextQuery::parse(query)?.matches(path));
 
-/// Returns the first `ltree` path in `paths` for which `test` holds with at least one of `others`,
-/// or NULL if there is none.
+/// Returns the first `ltree` path in `paths` that passes `test` when paired with some element of
+/// `others`. Returns NULL if there is none.
 fn first(paths: &Datum, others: &Datum, test: Test) -> SqlResult<Datum> {
     let others = members(others)?;
     for path in members(paths)? {

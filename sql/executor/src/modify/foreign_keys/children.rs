@@ -84,8 +84,8 @@ pub(super) fn is_obsolete(
     Ok(is_cheap && !has_children(env, child, columns, values, rows)?)
 }
 
-/// Returns the position of the best index for a search by `columns`: the one with the most leading
-/// columns that are among them.
+/// Chooses the index for a search by `columns`, and returns its position. The best index is the one
+/// whose key begins with the most of these columns.
 fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
     let is_wanted = |attribute: &&Option<usize>| attribute.is_some_and(|at| columns.contains(&at));
     let indexes = codec.relation().indexes.iter().zip(codec.indexes()).enumerate();
@@ -100,8 +100,8 @@ fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
         .and_then(|(leading, position)| (leading > 0).then_some(position))
 }
 
-/// Like [`find_children`], finds the rows that reference the changed parent row. In locking mode,
-/// it also locks them.
+/// Finds the rows that reference the changed parent row, as [`find_children`] does. In locking
+/// mode, it also locks them.
 pub(super) fn lock_children(
     env: &dyn Environment,
     change: &ParentChange,

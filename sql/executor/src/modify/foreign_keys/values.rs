@@ -38,8 +38,9 @@ fn convert_base(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Opt
     })
 }
 
-/// Whether each value of one type equals at most one value of the other type. Only then can a
-/// single index lookup find all equal values.
+/// Whether equality between the types `left` and `right` is one-to-one: a value of either type
+/// equals at most one value of the other. Only then can a single index lookup find all equal
+/// values.
 pub(super) fn is_one_to_one(env: &dyn Environment, left: Oid, right: Oid) -> bool {
     let family = |ty: Oid| match env.base_type(ty) {
         oid::INT2 | oid::INT4 | oid::INT8 => oid::NUMERIC,
@@ -68,8 +69,8 @@ pub(super) fn references(
     }
 }
 
-/// For ON UPDATE CASCADE, converts the new value of the referenced column `source` as an assignment
-/// to the referencing column `target` would.
+/// Converts `value` from the type of the referenced column `source` to the type of the referencing
+/// column `target`, by the rules of an assignment. Used for ON UPDATE CASCADE.
 pub(super) fn assigned(
     env: &dyn Environment,
     value: &Datum,

@@ -42,7 +42,8 @@ pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
             Arc::ptr_eq(left, right)
                 || pairwise(&left[..], &right[..], |left, right| left.to_bits() == right.to_bits())
         }
-        // Equal values of these types have a single representation.
+        // For these types, equal values always have the same representation, so SQL equality is
+        // enough.
         (
             Datum::Null
             | Datum::Bool(_)
@@ -68,7 +69,7 @@ pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
             std::mem::discriminant(left) == std::mem::discriminant(right)
                 && compare::equal(left, right)
         }
-        // The two values have different types.
+        // The two values have different types, so they are not identical.
         (
             Datum::Text(_)
             | Datum::Citext(_)

@@ -275,9 +275,9 @@ impl TableWriter<'_> {
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
             // If the row's vector changed, write its index entry again even though the old and new
-            // entries are equal. In an index that was created without cluster centres, writers put
-            // all entries in the pending list (list 0), and a background job may have moved the
-            // stored entry from there to the cluster of the old vector.
+            // entries are equal. They can be equal in an index that was created without cluster
+            // centres, where writers put all entries in list 0. But a background job may since have
+            // moved the stored entry from list 0 to the cluster of the old vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])
@@ -286,7 +286,7 @@ impl TableWriter<'_> {
             }
             return self.change_entry(position, before.clone(), after.clone(), &values);
         }
-        // Before or after the change, the row has either no entry (as in a partial index) or
+        // The general case: the old or the new row has no index entry (as in a partial index) or
         // several (as in an inverted index). The entries of one row are sorted, which allows a
         // binary search.
         let find = |entries: &[IndexEntry], key: &[u8]| {

@@ -39,9 +39,9 @@ fn roman(value: &Numeric) -> String {
     out
 }
 
-/// Formats one number for `to_char`. `digits` is the text of its rounded absolute value. `spaces`
-/// is the number of leading digit placeholders in the template that the number is too short to
-/// fill.
+/// Formats one number for `to_char`. `digits` is the text of the number's rounded absolute value.
+/// If the number is shorter than the template, `spaces` counts the leading digit placeholders that
+/// stay unfilled.
 struct Writer<'a> {
     template: &'a NumberTemplate,
     digits: &'a [u8],
@@ -68,9 +68,10 @@ impl<'a> Writer<'a> {
         let marks = template.plus || template.minus;
         let brackets = template.brackets && (marks || negative || !template.unfilled);
         let sign_written = if marks {
-            // Mark the default sign before the digits as already written if the template has `MI`
-            // or `SG`, because those patterns write the sign at their own position. `PL` writes
-            // only a plus sign, so with `PL` alone a minus sign must still be written.
+            // Decide whether to omit the default sign before the digits, by marking it as already
+            // written. Omit it if the template has `MI` or `SG`, because those patterns write the
+            // sign at their own position. `PL` writes only a plus sign, so with `PL` alone a minus
+            // sign must still be written.
             template.minus || !template.plus
         } else {
             !negative && template.unfilled && template.anchor.is_none()

@@ -44,9 +44,9 @@ pub(super) struct NumberTemplate {
     pub after: usize,
     /// The number of digit positions after `V`. The value is multiplied by 10 to this power.
     pub shift: usize,
-    /// `zero_start` is the number of digit placeholders before the template's first `0`, if that
-    /// `0` precedes the decimal point. `zero_end` is the number of digit placeholders up to and
-    /// including the last `0`.
+    /// The positions of the template's `0` patterns, counted in digit placeholders. `zero_start` is
+    /// the number of placeholders before the first `0`; it is set only if that `0` precedes the
+    /// decimal point. `zero_end` is the number of placeholders up to and including the last `0`.
     pub zero_start: Option<usize>,
     pub zero_end: usize,
     pub anchor: Option<Anchor>,

@@ -74,9 +74,9 @@ struct Branch {
     /// The last digit appended to the soundex code. An equal digit that follows is dropped, unless
     /// a sound without digits lies between the two.
     last: Option<char>,
-    /// Whether this candidate code encoded the previous sound on the assumption that a vowel
-    /// follows; `None` at the start of the name. The candidate is dropped if the next sound
-    /// contradicts the assumption.
+    /// The assumption with which this candidate code encoded the previous sound: whether a vowel
+    /// follows. The candidate is dropped if the next sound contradicts the assumption. `None` at
+    /// the start of the name.
     expects_vowel: Option<bool>,
 }
 
@@ -85,9 +85,9 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// Extends this candidate soundex code by the digits for `sound`, which depend on whether the
-    /// following sound `next` is a vowel. Returns `None` if this candidate is ruled out: its
-    /// previous digits assumed that `sound` is a vowel and it is not, or the reverse.
+    /// Appends the digits for `sound` to this candidate soundex code. The digits depend on whether
+    /// the following sound, `next`, is a vowel. The candidate's previous digits made the same kind
+    /// of assumption about `sound`. Returns `None` if that assumption was wrong.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],

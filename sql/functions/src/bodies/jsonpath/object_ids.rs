@@ -7,9 +7,9 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// The `.keyvalue()` id of an object that is not part of the queried document is a multiple of this
-/// number. Objects in the document use their byte offsets as ids, and this number is larger than
-/// any offset.
+/// Spaces out the `.keyvalue()` ids of objects that are not part of the queried document: each such
+/// id is a multiple of this number. Objects in the document use their byte offsets as ids, and this
+/// number is larger than any offset.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 

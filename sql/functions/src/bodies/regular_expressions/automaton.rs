@@ -228,8 +228,8 @@ impl Automaton {
     }
 
     /// Computes and caches one DFA transition. `limits::check` can unwind, for example on
-    /// cancellation. To keep the DFA consistent, this function modifies it only after the last
-    /// direct or indirect call of `limits::check`.
+    /// cancellation, and must not leave the DFA half updated. So this function modifies the DFA
+    /// only after everything that can call `limits::check`.
     #[cold]
     fn step(&mut self, state: u32, character: Option<char>, at: usize, input: Input<'_>) -> u32 {
         limits::check();

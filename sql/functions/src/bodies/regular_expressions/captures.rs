@@ -87,8 +87,8 @@ impl Captures<'_> {
         is_match
     }
 
-    /// Returns the positions that split `span` so that `left` matches the text before and `right`
-    /// the text after. They are ordered as in [`Captures::ends`].
+    /// Returns the positions at which `span` can be split so that `left` matches the first part and
+    /// `right` matches the second. They are ordered as in [`Captures::ends`].
     fn boundaries(&self, left: &Node, right: &Node, span: &Span) -> Vec<u32> {
         let mut ends = self.ends(left, span.clone());
         if ends.len() > 1 {

@@ -83,8 +83,8 @@ impl Language {
     fn is_stop_word(&self, word: &str) -> bool {
         let load = || {
             // Derive PostgreSQL's stop word list from the list in the `stop_words` crate; both come
-            // from Snowball. The words below are the difference: each is added if the crate's list
-            // lacks it, and removed otherwise.
+            // from Snowball. The two lists differ by the words below. Each of these words is added
+            // if the crate's list lacks it, and removed if the list has it.
             let differences = match self.code {
                 "en" => return ENGLISH_STOP_WORDS.split(' ').collect(),
                 "de" => "dass unse unsem unsen unses unsere unserem unseren unseres",
@@ -213,8 +213,8 @@ impl Dictionary {
     }
 }
 
-/// Returns the OIDs and names of the built-in text search configurations or dictionaries, as
-/// `reg_type` selects. It serves callers that have no catalog.
+/// Returns OIDs and names of built-in text search objects, for callers that have no catalog.
+/// `reg_type` selects either the configurations or the dictionaries.
 fn builtin(reg_type: Oid) -> Vec<(Oid, String)> {
     let simple = |object| [(object, "simple".to_owned())];
     match reg_type {

@@ -13,8 +13,8 @@ fn skip(text: &str, accepts: impl Fn(char) -> bool) -> &str {
     })
 }
 
-/// Like [`skip`], returns `text` without the leading characters that satisfy `accepts`. Returns
-/// `None` if there is no such character.
+/// Returns `text` without the leading characters that satisfy `accepts`. Unlike [`skip`], it
+/// returns `None` if there is no such character.
 fn run(text: &str, accepts: impl Fn(char) -> bool) -> Option<&str> {
     Some(skip(text, accepts)).filter(|rest| rest.len() < text.len())
 }

@@ -104,8 +104,8 @@ pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = (Kind, &str)> {
                         (Kind::Blank, "-"),
                     ]);
                 }
-                // If a letter or digit follows a hyphen after the compound word, consume that
-                // hyphen as a separator, so that it is not read as a minus sign.
+                // If the compound word is followed by a hyphen and then a letter or digit, consume
+                // the hyphen as a separator, so that it is not read as a minus sign.
                 match rest.strip_prefix('-').filter(|after| after.starts_with(is_alphanumeric)) {
                     Some(after) => rest = after,
                     None => parts.truncate(parts.len() - 1),

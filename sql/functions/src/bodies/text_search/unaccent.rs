@@ -18,8 +18,9 @@ const SPELLINGS: &str = r#"
     CE₠ Cr₢ Fr.₣ L.₤ Pts₧ Rs₹ TL₺
 "#;
 
-/// The ranges of Unicode code points in which `unaccent` replaces a character by its decomposition
-/// without accents, if that consists of ASCII, Greek or Cyrillic letters.
+/// The ranges of Unicode code points that `unaccent` decomposes. A character in these ranges is
+/// replaced by its decomposition without accents, provided that the result consists of ASCII, Greek
+/// or Cyrillic letters.
 const DECOMPOSED: [(u32, u32); 18] = [
     (0x00bc, 0x024f),
     (0x0300, 0x0362),
