@@ -73,8 +73,9 @@ pub fn icu() -> &'static [IcuCollation] {
     })
 }
 
-/// The name under which descriptors store a collation; `None` for the default. A user-defined
-/// collation is stored as NUL, which no name contains, followed by its OID.
+/// The name under which catalog descriptors store a collation; `None` for the default collation. A
+/// user-defined collation is stored as a NUL character followed by its OID. No real name contains
+/// NUL.
 pub fn stored_name(collation: Oid) -> Option<String> {
     match collation {
         0 | DEFAULT => None,

@@ -36,9 +36,9 @@ pub type ScalarFn = fn(&dyn EvalContext, &[Datum]) -> SqlResult<Datum>;
 pub type SetFn =
     fn(&dyn EvalContext, &[Datum], &mut dyn FnMut(Row) -> SqlResult<bool>) -> SqlResult<()>;
 
-/// A scalar function whose result depends on the *types* of its arguments too (polymorphic ones
-/// such as `format`, `array_append`, `pg_typeof`, `to_json`): it gets the argument types and the
-/// resolved result type.
+/// A scalar function whose result also depends on the *types* of its arguments, as for the
+/// polymorphic functions `format`, `array_append`, `pg_typeof` and `to_json`. It receives the
+/// argument types and the resolved result type.
 pub type TypedScalarFn = fn(&dyn EvalContext, &[Datum], &[Oid], Oid) -> SqlResult<Datum>;
 
 /// How a function is computed.
@@ -114,7 +114,8 @@ pub struct FunctionDef {
     /// The element type of a trailing VARIADIC array argument (or `oid::ANY`); 0 if not variadic.
     pub variadic: Oid,
     pub result: Oid,
-    /// Output columns of a function that returns a record: names and types; else empty.
+    /// The names and types of the output columns, if the function returns a record. Otherwise the
+    /// list is empty.
     pub columns: Vec<(String, Oid)>,
     /// `Some` for a user-defined aggregate.
     pub aggregate: Option<Arc<UserDefinedAggregate>>,
@@ -276,8 +277,8 @@ pub struct AggregateDef {
 }
 
 impl AggregateDef {
-    /// The `AggregateDef` for a user-defined aggregate. It cannot create the aggregate's state,
-    /// which is created from [`FunctionDef::aggregate`] instead.
+    /// The `AggregateDef` for a user-defined aggregate. Its `start` function must not be called,
+    /// because the aggregate's state is created from [`FunctionDef::aggregate`] instead.
     pub fn user_defined(is_ordered_set: bool, skips_null: bool) -> &'static AggregateDef {
         const fn body(kind: char, skips_null: bool) -> AggregateDef {
             AggregateDef {
@@ -327,9 +328,9 @@ pub trait Accumulator: Send {
     /// Bytes held, for the memory budget.
     fn size_bytes(&self) -> usize;
 
-    /// Serializes the state for [`Accumulator::merge`] on another accumulator of the same
-    /// aggregate. `None` unless the aggregate can be merged with a result that is independent of
-    /// how the rows were partitioned.
+    /// Serializes the state, so that another accumulator of the same aggregate can take it in with
+    /// [`Accumulator::merge`]. Returns `None` if the aggregate cannot be merged, or if the merged
+    /// result would depend on how the rows were divided.
     fn state(&self) -> Option<Row> {
         None
     }

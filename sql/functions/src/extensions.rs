@@ -77,12 +77,12 @@ pub fn of_operator_class(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The extension that has functions of this name.
+/// The extension that provides the functions with this name, if any.
 pub fn of_function_name(name: &str) -> Option<&'static str> {
     tables::functions_named(name).iter().find_map(|function| of_function(function.oid))
 }
 
-/// The extensions that have operators of this name.
+/// The extensions that provide operators with this name.
 pub fn of_operator_name(name: &str) -> impl Iterator<Item = &'static str> {
     tables::operators_named(name).iter().filter_map(|operator| of_operator(operator.oid))
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_and_operators_on_an_extension_type_belong_to_that_extension() {
+    fn functions_and_operators_belong_to_the_extension_that_defines_their_types() {
         for function in tables::all_functions() {
             let of_arguments = function.arguments.iter().find_map(|argument| of_type(*argument));
             let from_type = of_arguments.or(of_type(function.result));

@@ -86,8 +86,9 @@ fn label(context: &dyn EvalContext, type_oid: Oid, position: f32) -> SqlResult<S
         })
 }
 
-/// Replaces the enums nested in a value with their labels and, if `with_objects`, OID aliases with
-/// their names. `None` if there is nothing to replace.
+/// Replaces each enum value nested in `value` with its label. If `with_objects` is set, also
+/// replaces each OID alias value, such as a `regclass`, with the object's name. Returns `None` if
+/// there is nothing to replace.
 fn with_labels(
     context: &dyn EvalContext,
     value: &Datum,

@@ -34,8 +34,8 @@ pub use classes::OperatorClass;
 use crate::bodies::arguments::wrong_kind;
 use crate::bodies::extensions::trigrams;
 
-/// The longest index entry that is stored whole. A longer one is truncated to `CUT_ENTRY_BYTES`,
-/// followed by a hash of the whole entry.
+/// An index entry of up to `MAXIMUM_ENTRY_BYTES` is stored whole. A longer entry is stored as its
+/// first `CUT_ENTRY_BYTES` bytes, followed by a hash of the whole entry.
 const MAXIMUM_ENTRY_BYTES: usize = 96;
 const CUT_ENTRY_BYTES: usize = 64;
 
@@ -303,8 +303,8 @@ fn trigram_query(operator: &str, text: &str) -> EntryQuery {
     }
 }
 
-/// The trigrams that every text matching the LIKE pattern contains. A word is padded with blanks
-/// only at an end that is not next to a wildcard.
+/// The trigrams that every match of the LIKE pattern must contain. Each word of the pattern is
+/// padded with blanks, except at an end that touches a wildcard.
 fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
     let mut pieces: Vec<Option<char>> = Vec::new();
     let mut letters = pattern.chars();

@@ -10,7 +10,8 @@ use crate::type_catalog::{
     is_polymorphic_compatible, is_polymorphic_simple, name_of,
 };
 
-/// The concrete types of one call's polymorphic types; 0 if undetermined.
+/// The concrete types to which one call's polymorphic types resolve. A field is 0 if its type is
+/// undetermined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bindings {
     pub element: Oid,

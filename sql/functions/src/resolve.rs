@@ -245,8 +245,8 @@ pub fn resolve_function(
     finish(types, call, found.swap_remove(chosen)).map(Resolution::Function)
 }
 
-/// The actual type of each declared argument. A defaulted argument has its declared type, or is
-/// unknown if that is polymorphic.
+/// The actual type of each declared argument. An argument that takes its default has its declared
+/// type, or `unknown` if the declared type is polymorphic.
 fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
     candidate
         .sources

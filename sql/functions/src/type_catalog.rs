@@ -108,8 +108,8 @@ pub fn name_of(types: &dyn TypeCatalog, type_oid: Oid) -> String {
 /// The base type of a domain, following nested domains. Any other type is returned unchanged.
 pub fn base_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     let mut current = type_oid;
-    // Domains over domains cannot be circular; the bound only keeps a broken catalog from hanging a
-    // session.
+    // Nested domains cannot form a cycle. The loop is limited only so that a corrupt catalog cannot
+    // hang a session.
     for _ in 0..1_000_000 {
         match types.facts(current) {
             Some(facts) if facts.kind == TypeKind::Domain && facts.base != 0 => {

@@ -23,8 +23,7 @@ pub(crate) struct UserDefinedAccumulator {
     result: Oid,
     /// The transition state. It is `None` until the first call of `add` or `result`.
     state: Option<Datum>,
-    /// Whether the aggregate's initial state is NULL and has not yet been replaced by the value of
-    /// the first row.
+    /// Whether the state is still the initial NULL, which the value of the first row will replace.
     awaits_first_row: bool,
     direct: Vec<Datum>,
 }

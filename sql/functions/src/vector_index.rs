@@ -62,9 +62,10 @@ impl VectorClass {
         }
     }
 
-    /// The distance by which the index clusters rows into lists. An inner product index uses
-    /// Euclidean distance: the inner product does not measure similarity, but vectors that are
-    /// close in Euclidean distance have similar inner products with any query vector.
+    /// The distance metric by which the index clusters rows into lists. An inner product index
+    /// clusters by Euclidean distance, because the inner product does not measure similarity. This
+    /// works because vectors that are close in Euclidean distance have similar inner products with
+    /// any query vector.
     pub fn clustering_class(self) -> VectorClass {
         match self {
             VectorClass::InnerProduct => VectorClass::Euclidean,

@@ -58,8 +58,8 @@ pub trait CatalogView {
         false
     }
 
-    /// The catalog descriptors that the OIDs in stored, bound definitions refer to. The default is
-    /// an empty catalog, which is enough for a `CatalogView` that has no such definitions.
+    /// The catalog snapshot in which the OIDs of stored definitions are looked up. The default is
+    /// an empty catalog, which is enough for a `CatalogView` without stored, bound definitions.
     fn catalog_snapshot(&self) -> &Catalog {
         static EMPTY: LazyLock<Catalog> = LazyLock::new(Catalog::default);
         &EMPTY

@@ -1,6 +1,6 @@
 //! `Clone` for the planner's recursive trees. Unlike derived implementations, these check the
-//! statement's resource limits. That is needed because a tree can be deep, and because nested
-//! rewrites that each copy their operand make it grow exponentially.
+//! statement's resource limits. The checks are needed because a tree can be deep. A tree can also
+//! grow exponentially, when nested rewrites each copy their operand.
 
 use crate::expression::Expr;
 use crate::logical::Logical;

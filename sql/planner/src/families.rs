@@ -32,8 +32,8 @@ pub enum Family {
     Single(Oid),
 }
 
-/// Groups of types that have cross-type operators. Within a group, the earlier type is converted to
-/// the later one.
+/// Groups of types that have cross-type operators. When two types of a group are compared, the one
+/// that is listed first is converted to the other.
 const CONVERSIONS: [&[Oid]; 4] = [
     &[oid::INT2, oid::INT4, oid::INT8],
     &[oid::FLOAT4, oid::FLOAT8],
@@ -110,8 +110,8 @@ pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
     Some(Expr::Cast(Box::new(Cast { operand, path, ty, explicit: false, location: 0 })))
 }
 
-/// The operands of a built-in comparison as values of one type, which can be hashed, sorted and
-/// grouped.
+/// Converts the operands of a built-in comparison to a common type, so that they can be hashed,
+/// sorted and grouped together.
 pub fn as_one_type(left: &Expr, right: &Expr) -> Option<(Expr, Expr)> {
     let ty = common_type(type_of(left).oid, type_of(right).oid)?;
     Some((converted(left, ty)?, converted(right, ty)?))

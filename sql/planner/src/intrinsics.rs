@@ -47,8 +47,8 @@ pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
         Ok(local_bound(session, arguments).map_or(Datum::Null, Datum::Timestamp))
     }),
 );
-/// Like [`TIMESTAMP_BOUND`], but returns a `date`: a bound on the dates that compare with a
-/// `timestamp` or `timestamptz` argument.
+/// Like [`TIMESTAMP_BOUND`], but returns a `date`. The result bounds the dates that satisfy a
+/// comparison with the argument, which is a `timestamp` or `timestamptz`.
 pub(crate) static DATE_BOUND: FunctionDef = define(
     "date_bound",
     FunctionBody::Scalar(|session, arguments| {

@@ -54,9 +54,10 @@ pub struct PlanOptions<'a> {
     pub is_stored: bool,
     /// Variables of the function that the statement is in.
     pub variables: &'a [bind::Variable],
-    /// Whether a name that matches both a function's variable and a column refers to the variable.
+    /// Whether a function's variable takes precedence over a column with the same name.
     pub prefers_variables: bool,
-    /// The statement takes no parameters: `$n` is an error instead of declaring one.
+    /// If set, the statement takes no parameters. A reference `$n` is then an error, instead of
+    /// implicitly declaring a parameter.
     pub without_parameters: bool,
     /// The query belongs to a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,

@@ -59,7 +59,7 @@ pub struct Columns {
     /// The tables whose `ctid` column the statement refers to.
     pub addressed_tables: Vec<Oid>,
     /// The marker columns that no whole-row reference has used so far. A marker column is added to
-    /// the nullable side of an outer join, and tells such a reference whether the join found a
+    /// the nullable side of an outer join. It tells a whole-row reference whether the join found a
     /// match.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
@@ -74,8 +74,8 @@ pub struct Columns {
     /// For the working table of each recursive query, how many times the query's recursive term
     /// refers to it.
     pub working_uses: Vec<usize>,
-    /// For each working table of a recursive query, the hidden SEARCH and CYCLE columns of the scan
-    /// that reads it. A working table has only one such scan.
+    /// For the working table of each recursive query, the hidden SEARCH and CYCLE columns of the
+    /// scan that reads it. Each working table is read by only one scan.
     pub working_hidden: Vec<Vec<ColumnId>>,
 }
 
@@ -319,9 +319,9 @@ pub struct PartitionedTable {
     /// parent, and adds a suffix such as `_1` for a partition.
     pub is_target: bool,
     pub levels: Vec<Level>,
-    /// For each scanned partition, its path from the root of the partition tree. Each step is an
-    /// index into `levels`, for one partitioned table, and the position of a partition among that
-    /// table's partitions.
+    /// For each scanned partition, its path from the root of the partition tree. Each step is a
+    /// pair: the index of a partitioned table in `levels`, and the position of a partition within
+    /// that table.
     pub paths: Vec<Vec<(usize, usize)>>,
     /// The conditions used for pruning, over the parent table's columns.
     pub conditions: Vec<Expr>,

@@ -44,9 +44,9 @@ fn of_call(call: &WindowCall) -> Option<Lookahead> {
         _ => return None,
     };
     let rows = usize::try_from(forward).unwrap_or(0);
-    // When only part of a window partition has been read, `lead` evaluates its default argument for
-    // the last rows read, although their following rows exist. That is harmless only if the default
-    // is a constant or a column.
+    // If only part of a window partition has been read, `lead` treats the last rows read as if no
+    // rows followed them, and evaluates its default argument. This needless evaluation is harmless
+    // only if the default is a constant or a column.
     let is_plain = |value: &Expr| matches!(value, Expr::Constant { .. } | Expr::Column { .. });
     (rows == 0 || !call.ignore_nulls && call.arguments.get(2).is_none_or(is_plain))
         .then_some(Lookahead { rows, has_peers: false })

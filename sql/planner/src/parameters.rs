@@ -15,12 +15,13 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// If a scan filters by a parameter and costs more than this, planning again for each parameter
-/// value is cheap by comparison. The first threshold is for full scans, the second for range scans.
+/// Cost thresholds for a scan that filters by a parameter. Above the threshold, planning again for
+/// each parameter value is cheap compared with the scan. The first threshold is for full scans, the
+/// second for range scans.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
-/// A value is unusually common if it matches `COMMON_FACTOR` times the average number of rows, and
-/// at least `COMMON_ROWS`.
+/// A value counts as unusually common if it occurs in at least `COMMON_ROWS` rows, and in at least
+/// `COMMON_FACTOR` times as many rows as the average value.
 const COMMON_FACTOR: f64 = 4.0;
 const COMMON_ROWS: f64 = 100.0;
 
@@ -60,8 +61,8 @@ pub enum Sensitivity {
 #[derive(Default)]
 pub struct Dependence {
     sensitivity: Sensitivity,
-    /// The parameters by which the plan searches an index, each paired with a value that is
-    /// unusually common in the searched column.
+    /// The parameters that the plan uses as index search values. Each is paired with a value that
+    /// is unusually common in the searched column.
     common_values: Vec<(usize, Datum)>,
 }
 
@@ -87,8 +88,8 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
         return found;
     }
-    // The flags below detect a plan that reads every table by a unique key, for a known number of
-    // rows. No parameter value can improve such a plan.
+    // The flags below detect a plan that reads every table by a unique key, and does so for a known
+    // number of rows. Knowing the parameter values cannot improve such a plan.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, deciding| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {

@@ -45,9 +45,9 @@ pub enum Term {
 #[derive(Clone)]
 pub struct Pruning {
     pub members: Vec<Arc<Members>>,
-    /// For each scanned partition, its path from the root of the partition tree. Each step is an
-    /// index into `members`, for one partitioned table, and the position of a partition among that
-    /// table's partitions.
+    /// For each scanned partition, its path from the root of the partition tree. Each step is a
+    /// pair: the index of a partitioned table in `members`, and the position of a partition within
+    /// that table.
     pub paths: Vec<Vec<(usize, usize)>>,
     pub terms: Vec<Term>,
 }
@@ -169,10 +169,10 @@ impl Keys<'_> {
                 let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
-                // Rows are routed to partitions by the bytes of their key, including trailing
-                // blanks, which comparisons ignore. So equal keys can be in different partitions if
-                // the key is a `char` without a fixed length, or an array of `char(n)` under hash
-                // partitioning. No partition can be pruned then.
+                // Do not prune if equal keys can be in different partitions. Rows are routed by the
+                // bytes of their key, including the trailing blanks that comparisons ignore. This
+                // affects a `char` key without a fixed length, and an array of `char(n)` under hash
+                // partitioning.
                 let is_scattered = is_padded && padded_to.is_none()
                     || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
                 if value.is_some() && is_scattered {
@@ -194,10 +194,10 @@ fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
 }
 
 /// Rewrites a restriction on a `char(n)` partition key so that it applies to the key's padded
-/// bytes. Every matching row still satisfies the result. This is needed because rows are routed to
-/// partitions by those bytes, whereas comparisons ignore the padding. The two orders differ for
-/// characters that sort before the blank, so an upper bound that contains such a character gives
-/// `None`.
+/// bytes. Every matching row still satisfies the result. The rewrite is needed because rows are
+/// routed to partitions by their padded bytes, whereas comparisons ignore the padding. Returns
+/// `None` for an upper bound that contains a character below the blank, because padded and unpadded
+/// values sort differently around such characters.
 fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
     for value in &mut restriction.values {
         let Datum::Text(text) = &*value else { continue };

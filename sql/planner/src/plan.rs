@@ -197,8 +197,8 @@ pub struct Statement {
     /// list. It may then run directly on the task that serves the connection.
     pub is_trivial: bool,
     /// Whether the statement never blocks and calls no user-defined function. Such a statement may
-    /// run directly on the task that serves the connection, like one with `is_trivial`, but only as
-    /// long as it finishes quickly.
+    /// run directly on the task that serves the connection, but only as long as it finishes
+    /// quickly. Statements with `is_trivial` set also run on that task.
     pub is_self_contained: bool,
 }
 
@@ -564,7 +564,8 @@ pub struct Target {
     pub exclusions: Vec<Exclusion>,
     /// If the table is partitioned, the information needed to route each row to its partition.
     pub partitions: Option<Arc<Partitions>>,
-    /// For a partition: its partition constraint in its parent and in each further ancestor.
+    /// If the table is a partition: one partition constraint for its parent, and one for each
+    /// further ancestor.
     pub bounds: Vec<PartitionBound>,
 }
 
@@ -583,8 +584,8 @@ pub struct Exclusion {
     pub keys: TargetIndex,
     /// The number of leading index columns that are compared by `=`.
     pub equal: usize,
-    /// Whether the index consists of the columns that the constraint compares with `=`, followed by
-    /// exactly one ascending column whose ranges must not overlap.
+    /// Whether the index has this layout: first the columns that the constraint compares with `=`,
+    /// then exactly one ascending column whose ranges must not overlap.
     pub is_ordered: bool,
     /// Tests whether two rows conflict. It is evaluated over the index columns of one row followed
     /// by those of the other. `None` if any two rows with equal leading columns conflict.
@@ -593,8 +594,8 @@ pub struct Exclusion {
     pub written: Vec<usize>,
 }
 
-/// The error for a deferrable constraint as an arbiter: ON CONFLICT must detect a conflict
-/// immediately.
+/// The error for an ON CONFLICT whose arbiter is a deferrable constraint. This is not allowed,
+/// because ON CONFLICT must detect a conflict immediately.
 pub fn deferrable_arbiter_error(constraint: &str) -> SqlError {
     SqlError::new(
         sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -687,8 +688,8 @@ pub struct IncomingKey {
     pub child_columns: Vec<usize>,
     /// The positions of the referenced columns in the row being written.
     pub columns: Vec<usize>,
-    /// An index of the child that starts with these columns (position in `child.indexes`), if there
-    /// is one.
+    /// The position in `child.indexes` of an index that starts with the foreign key's referencing
+    /// columns, if there is such an index.
     pub child_index: Option<usize>,
 }
 

@@ -56,7 +56,8 @@ pub fn each_statement_node(
     }
 }
 
-/// Collects the columns that a tree's expressions use, including those that the tree produces.
+/// Collects every column that a tree's expressions use, whether or not the tree itself produces the
+/// column.
 pub fn used_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| found.push(id)));
     for input in node.inputs_mut() {
@@ -106,7 +107,7 @@ fn is_volatile_node(node: &mut Logical) -> bool {
     found
 }
 
-/// Whether the node's rows are in the order of an ORDER BY, which a join on top of it would lose.
+/// Whether the node's rows are sorted by an ORDER BY. A join above the node would lose that order.
 pub fn is_ordered(node: &Logical) -> bool {
     limits::check();
     match node {

@@ -142,7 +142,7 @@ fn planner_rewrites_negated_and_nested_conditions_to_use_indexes() {
 }
 
 #[test]
-fn rank_filter_adds_a_limit_only_to_unpartitioned_windows() {
+fn filter_on_rank_stops_a_window_early_only_without_partition_by() {
     for (call, is_limited) in [
         ("rank() OVER (ORDER BY id)", true),
         ("dense_rank() OVER (ORDER BY id)", true),

@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn foreach_slices_keep_the_last_dimensions() {
+    fn plpgsql_foreach_slice_splits_an_array_into_subarrays() {
         let dimensions = [2, 3].map(|length| ArrayDimension { length, lower: 1 }).to_vec();
         let elements = (1..=6).map(Datum::Int4).collect();
         let array = Array { element: oid::INT4, dimensions, elements };

@@ -1,5 +1,5 @@
-//! Assignment to a part of a variable: a field, an element or slice of an array, or a path in a
-//! `jsonb`.
+//! Implements assignment to part of a variable. The part can be a field, an array element, an array
+//! slice, or a path in a `jsonb` value.
 
 use std::sync::Arc;
 
@@ -78,7 +78,8 @@ pub(crate) fn append(array: &mut Arc<Array>, value: Datum) -> SqlResult<()> {
 }
 
 impl Interpreter<'_> {
-    /// Returns `old`, of type `ty`, with the part that `parts` selects replaced by `new`.
+    /// Returns a copy of `old`, a value of type `ty`, in which `new` replaces the part that `parts`
+    /// selects.
     pub(crate) fn replaced(
         &self,
         old: &Datum,
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn unshared_array_grows_with_few_reallocations() {
+    fn plpgsql_array_appends_rarely_reallocate() {
         let (mut target, mut address, mut moves) = (Datum::Null, 0, 0);
         for subscript in (1..4_000).step_by(2) {
             set(&mut target, &[subscript], 0).expect("grown");

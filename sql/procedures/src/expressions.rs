@@ -42,8 +42,9 @@ struct Prepared<'a> {
     appended: Option<Box<dyn Expression>>,
 }
 
-/// A variable or field that an expression reads, with its name and type at preparation. Assigning a
-/// record can change both, which invalidates the expression.
+/// A variable or field that an expression reads, with the name and type that it had when the
+/// expression was prepared. An assignment to a record can change its fields' names and types, which
+/// invalidates the prepared expression.
 struct Input {
     parameter: usize,
     slot: Slot,

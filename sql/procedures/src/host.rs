@@ -114,8 +114,8 @@ pub trait Host {
         self.execute(sql, None, variables, values, limit).map(|(_, rows)| rows)
     }
 
-    /// Prepares `SELECT expression` for variables of these types; `None` if it must run as a
-    /// statement.
+    /// Prepares `SELECT expression` for variables of these types. Returns `None` if the SQL cannot
+    /// be evaluated as a plain expression and must run as a statement.
     fn prepare(
         &self,
         sql: &str,

@@ -47,8 +47,8 @@ impl From<ParseError> for SqlError {
 
 pub(crate) type Parse<T> = Result<T, ParseError>;
 
-/// Parses the body of an existing function, without the checks that [`compile`] ran at its
-/// creation.
+/// Parses the body of an existing function. It skips the checks that [`compile`] ran when the
+/// function was created.
 pub fn parse(body: &str) -> Parse<Block> {
     parse_in(body, None)
 }

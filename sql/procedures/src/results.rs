@@ -39,8 +39,9 @@ impl Interpreter<'_> {
         let is_trigger = result.oid == oid::TRIGGER;
         let is_row = self.signature.fields.is_some() || result.oid == oid::RECORD;
         let problem = match (&value, &self.signature.fields) {
-            // Return NULL for a trigger that returns NULL or has no row type. The latter are AFTER
-            // and statement triggers, whose result is ignored.
+            // Return NULL if a trigger function returned NULL, or if the trigger has no row type.
+            // AFTER triggers and statement triggers have no row type, because their result is
+            // ignored.
             (Datum::Null, _) | (_, None) if is_trigger => return Ok(Datum::Null),
             (Datum::Record(values), Some(fields)) if values.len() != fields.len() => {
                 if is_trigger {

@@ -332,8 +332,9 @@ struct Children<'a> {
     bodies: Vec<&'a [Statement]>,
 }
 
-/// Returns the SQL text of a static query. For a dynamic query (EXECUTE), returns `None` and
-/// appends the expressions of its text and its USING list to `expressions`.
+/// Returns the SQL text of a static query. For a dynamic query (EXECUTE), returns `None` instead,
+/// and appends to `expressions` both the expression that computes the query text and the USING
+/// expressions.
 fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a Sql>) -> Option<&'a str> {
     match source {
         Source::Sql(sql) => Some(sql.text()),

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn to_escape_strings_rewrites_only_plain_literals_with_backslashes() {
+    fn only_ordinary_literals_with_backslashes_become_escape_strings() {
         assert_eq!(to_escape_strings(r"text'a\'; --',N'\é'"), r"text E'a\'; --', E'\é'");
         assert_eq!(to_escape_strings("'a'\n'\\t'"), " E'a'\n'\\t'");
         for same in

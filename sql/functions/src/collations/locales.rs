@@ -27,8 +27,8 @@ const LONG_NAMES: &[(&str, &str)] = &[
     ("dictionary", "dict"),
 ];
 
-/// The BCP 47 tag of a usable locale, from a tag, an ICU name (`de@collation=phonebook`) or a POSIX
-/// name (`de_DE.utf8`).
+/// Converts a locale name to a BCP 47 tag. The name may be a tag, an ICU name
+/// (`de@collation=phonebook`) or a POSIX name (`de_DE.utf8`), and must denote a usable locale.
 pub fn language_tag(name: &str) -> SqlResult<String> {
     let (base, keywords) = name.split_once('@').unwrap_or((name, ""));
     let mut tag = match base.split('.').next().unwrap_or_default() {

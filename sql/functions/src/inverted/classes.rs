@@ -44,8 +44,9 @@ const CLASSES: &[Row] = &[
     ("brin", "inet_inclusion_ops", oid::INET, true, None, InvertedClass::Network),
 ];
 
-/// The types that btree_gin, btree_gist and BRIN's minmax and bloom operator classes support. Each
-/// is listed with the name that it has within the class names.
+/// The types supported by btree_gin, by btree_gist, and by BRIN's minmax and bloom operator
+/// classes. Each entry pairs the type's name, as it is spelled in the operator class names, with
+/// its OID.
 const SCALARS: &[(&str, Oid)] = &[
     ("bit", oid::BIT),
     ("bool", oid::BOOL),

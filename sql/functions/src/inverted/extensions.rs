@@ -7,8 +7,8 @@ use types::ltree::labels;
 
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
-/// The longest `ltree` path, in labels, for which a search with `@>` looks up each ancestor in the
-/// index. For a longer path, the search matches every row instead.
+/// A search with `@>` looks up each ancestor of an `ltree` path in the index, if the path has at
+/// most this many labels. For a longer path, the search matches every row instead.
 const MAXIMUM_ANCESTORS: usize = 256;
 
 fn key_entry(key: &str) -> Vec<u8> {

@@ -14,7 +14,7 @@ use types::{Datum, Oid, SqlResult};
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
 const LEVEL_BITS: u32 = 4;
-/// The entry of an empty range.
+/// The index entry of an empty range value.
 const EMPTY: u8 = 0xFF;
 /// The tag byte that starts the index entry of a scalar value.
 const SCALAR: u8 = 1;
@@ -94,9 +94,9 @@ pub(super) fn entry(value: &Datum) -> Vec<u8> {
     at_level(length_bits.div_ceil(LEVEL_BITS), start)
 }
 
-/// Translates a range or network operator into a search of the index entries. Except with empty
-/// ranges, every supported operator implies that its operands overlap as closed intervals, so the
-/// search looks for overlapping intervals.
+/// Translates a range or network operator into a search of the index entries. The search looks for
+/// overlapping intervals: unless a range is empty, every supported operator can be true only if its
+/// operands overlap as closed intervals.
 pub(super) fn query(operator: &str, argument: &Datum) -> EntryQuery {
     let empty = EntryQuery::Entry(vec![EMPTY]);
     match (operator, interval(argument)) {

@@ -155,7 +155,7 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
 /// The location in a document that a path selects.
 #[derive(Clone)]
 struct Place {
-    /// The keys that a document must contain for the path to select anything.
+    /// The path selects nothing unless the document contains all of these keys.
     keys: Vec<String>,
     /// The hash of the object keys along the `jsonpath`, or `None` if the exact sequence of keys is
     /// not known.

@@ -1,5 +1,5 @@
-//! Tests that a search of an inverted index finds every row that satisfies the condition, and that
-//! it does exclude some other rows.
+//! Tests searches of inverted indexes. A search must find every row that satisfies the condition,
+//! and must exclude at least some of the other rows.
 
 use types::{Datum, oid};
 
@@ -41,9 +41,8 @@ fn holds(left: types::Oid, operator: &str, right: types::Oid, arguments: &[Datum
     }
 }
 
-/// Asserts that the index search finds every document for which the operator is true, for each
-/// operator and argument. Returns the number of combinations in which the search excluded the
-/// document.
+/// Tries each operator with each argument, and asserts that the index search finds every document
+/// for which the operator is true. Returns how many times a search excluded a document.
 fn check(
     class: InvertedClass,
     left: types::Oid,

@@ -179,8 +179,8 @@ fn combinations(arguments: &[Oid], strict: bool) -> Vec<Vec<Datum>> {
     let mut list = Vec::new();
     for round in 0..rounds {
         let mut rest = round;
-        // If there are more combinations than the 80 that are tested, hash the round number, so
-        // that the tested ones are spread over the values of every argument.
+        // At most 80 combinations are tested. If more exist, choose them by a hash of the round
+        // number, so that they cover different values of every argument.
         if rounds == 80 {
             rest = round.wrapping_mul(2_654_435_761);
         }

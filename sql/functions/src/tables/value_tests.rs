@@ -121,7 +121,7 @@ fn to_char_and_to_number_handle_numeric_formats_like_postgresql() {
 }
 
 #[test]
-fn sql_overlaps_accepts_periods_given_by_end_time_or_by_length() {
+fn overlaps_operator_accepts_an_end_time_or_an_interval() {
     let first = "2024-01-01";
     check(&[
         (2042, &[first, "3 days", "2024-01-05", "1 day"], "f"),

@@ -164,7 +164,8 @@ fn add_within_group_arguments(
     Ok(())
 }
 
-/// Resolves the function, and checks that the call's syntax suits its kind.
+/// Resolves the aggregate function, and checks that the call's syntax is valid for that kind of
+/// aggregate.
 fn resolve_aggregate(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,
@@ -391,8 +392,8 @@ fn order_distinct_input(
             ));
         }
     }
-    // Sort the input of a DISTINCT aggregate whose result may depend on the input order. PostgreSQL
-    // sorts to remove duplicates, so such an aggregate sees sorted input there.
+    // If the result of a DISTINCT aggregate may depend on the order of its input, sort the input.
+    // This matches PostgreSQL, which removes duplicates by sorting.
     if aggregate.function.aggregate.is_some() || is_order_sensitive(call.name.name()) {
         for argument in &aggregate.arguments {
             if !aggregate.order_by.iter().any(|key| walk::same(&key.expression, argument)) {

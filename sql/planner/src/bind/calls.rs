@@ -34,7 +34,8 @@ pub struct CoercedCall {
     pub argument_types: Vec<Oid>,
 }
 
-/// Whether a built-in function with this name is in `schema`, which is not `pg_catalog`.
+/// Whether a built-in function with this name belongs to `schema`. This covers only schemas other
+/// than `pg_catalog`.
 fn is_builtin_in(schema: &str, name: &str) -> bool {
     match schema {
         "information_schema" => name.starts_with("_pg_"),
@@ -473,7 +474,8 @@ pub(super) fn procedure_in_expression(
     error(sqlstate::WRONG_OBJECT_TYPE, message, location).hint("To call a procedure, use CALL.")
 }
 
-/// Binds a call that the binder generates, by its unqualified name.
+/// Binds a function call that the binder itself adds to an expression. The function is looked up by
+/// its unqualified name.
 pub(super) fn call_by_name(
     binder: &mut Binder<'_>,
     name: &str,

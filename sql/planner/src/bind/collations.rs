@@ -420,8 +420,9 @@ fn name_of(catalog: &dyn crate::CatalogView, collation: Oid) -> &str {
     catalog.collation(collation).map_or(collations::name_of(collation), |own| own.name.as_str())
 }
 
-/// Combines two collations: explicit overrides implicit, which overrides the default. Different
-/// explicit collations are an error, and different implicit ones a conflict.
+/// Combines two collations. An explicit collation overrides an implicit one, and an implicit one
+/// overrides the default. Two different explicit collations are an error. Two different implicit
+/// collations give `Collation::Conflict`.
 fn combined(left: Collation, right: Collation) -> Result<Collation, [Oid; 2]> {
     use Collation::{Conflict, Default, Explicit, Implicit};
     Ok(match (left, right) {

@@ -47,8 +47,8 @@ pub enum CteKind {
     /// The name of a recursive WITH query, seen from a part of that query where a self-reference is
     /// illegal. `place` describes that part in the error.
     Forbidden { place: &'static str },
-    /// A reference from inside a recursive WITH query to itself, where the query lacks the required
-    /// form `non-recursive term UNION recursive term`. `location` is the text location of the WITH
+    /// A self-reference in a recursive WITH query that does not have the required form
+    /// `non-recursive term UNION recursive term`. `location` is the text location of the WITH
     /// query.
     Malformed { location: u32 },
 }
@@ -106,8 +106,9 @@ fn bind_pending(binder: &mut Binder<'_>, position: usize) -> SqlResult<()> {
         return Ok(());
     };
     binder.ctes.set_kind(position, CteKind::InProgress { location: table.location });
-    // `levels` may exceed the current number of query levels, because the inner levels are out of
-    // scope while an aggregate of an outer query is bound. `suspend` then removes nothing.
+    // `levels` may exceed the current number of query levels, and `suspend` then removes nothing.
+    // This happens while an aggregate of an outer query is being bound, because the inner levels
+    // are already out of scope.
     let inner_levels = binder.scopes.suspend(levels);
     let inner_names = binder.ctes.suspend(visible);
     let written_row = std::mem::take(&mut binder.written_row);

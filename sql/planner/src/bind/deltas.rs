@@ -15,8 +15,9 @@ use crate::logical::{BoundUpdate, ColumnId, Logical};
 use crate::plan::Target;
 use crate::walk;
 
-/// The functions with which a `merge = delta` column may be updated as a delta. `SUMS` add a
-/// `bigint` and any integer, in either order; `DIFFERENCES` subtract any integer from a `bigint`.
+/// The functions that can update a `merge = delta` column by a delta. The functions in `SUMS` add a
+/// `bigint` and any integer, in either order. Those in `DIFFERENCES` subtract any integer from a
+/// `bigint`.
 const SUMS: [&str; 5] = ["int8pl", "int84pl", "int82pl", "int48pl", "int28pl"];
 const DIFFERENCES: [&str; 3] = ["int8mi", "int84mi", "int82mi"];
 

@@ -236,8 +236,8 @@ fn map_values(
     Ok(Mapping { positions, defaults: row.defaults(binder.catalog)? })
 }
 
-/// Coerces the values to their columns' types; `None` means DEFAULT. Assignments to parts of
-/// one column are merged into the first of them.
+/// Coerces the values to their columns' types. In the result, `None` means DEFAULT. If several
+/// values assign parts of the same column, they are merged into the first of these values.
 fn coerce_values(
     binder: &mut Binder<'_>,
     into: &InsertInto<'_>,

@@ -70,8 +70,8 @@ fn bind_join_side(
     bound
 }
 
-/// Binds the right side of a join. LATERAL items in it may reference the left side, unless that
-/// side is nullable.
+/// Binds the right side of a join. Its LATERAL items may refer to the left side, unless the left
+/// side is nullable, as in a RIGHT or FULL join.
 fn bind_right_side(
     binder: &mut Binder<'_>,
     side: &ast::FromItem,

@@ -79,8 +79,8 @@ fn bind_merge_clauses(binder: &mut Binder<'_>, merge: &ast::Merge) -> SqlResult<
         (false, true) => JoinKind::Left,
         (false, false) => JoinKind::Inner,
     };
-    // Add a marker column to the source side of the join. It is NULL for a target row that matches
-    // no source row, which WHEN NOT MATCHED BY SOURCE needs to know.
+    // Add a marker column to the source side of the join. The marker is NULL if a target row
+    // matches no source row. WHEN NOT MATCHED BY SOURCE uses it to recognize such rows.
     let has_source = by_source.then(|| binder.columns.add("matched", SqlType::new(oid::BOOL)));
     if let Some(id) = has_source {
         source = source.projected(vec![(id, constant(types::Datum::Bool(true), oid::BOOL))]);

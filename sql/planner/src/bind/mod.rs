@@ -72,8 +72,8 @@ pub use state::{MAXIMUM_HEIGHT, Variable};
 use crate::logical::{Bound, Columns};
 use crate::{CatalogView, PlanOptions};
 
-/// The most stack space that the binder needs for one level of nesting. If less is left, the stack
-/// is extended by `STACK_SEGMENT_BYTES`.
+/// The binder needs at most `STACK_RESERVE_BYTES` of stack for one level of nesting. If less is
+/// left, the stack is extended by `STACK_SEGMENT_BYTES`.
 const STACK_RESERVE_BYTES: usize = 128 << 10;
 const STACK_SEGMENT_BYTES: usize = 1 << 20;
 
@@ -203,8 +203,8 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Runs the closure as a trial: afterwards, undoes whatever it recorded in the query levels,
-    /// and the parameter types that it inferred.
+    /// Runs the closure as a trial. Afterwards, discards everything that the closure recorded in
+    /// the query levels, and every parameter type that it inferred.
     fn on_trial<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let checkpoint = self.scopes.checkpoint();
         let parameters = self.parameters.clone();
@@ -215,8 +215,8 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// An error at a text location. Location 0, the start of the statement, is omitted as in
-/// PostgreSQL.
+/// Builds an error that points to a location in the statement's text. As in PostgreSQL, no position
+/// is reported for location 0, the start of the statement.
 pub(crate) fn error(state: &'static str, message: impl Into<String>, location: u32) -> SqlError {
     let failure = SqlError::new(state, message);
     if location == 0 { failure } else { failure.at(location) }

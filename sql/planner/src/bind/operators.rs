@@ -26,7 +26,8 @@ use crate::CatalogView;
 use crate::expression::{Call, Expr, RowOperator, SubPlan, SubPlanKind};
 use crate::walk::type_of;
 
-/// Under `transform_null_equals`, the `IS NULL` test that `x = NULL` stands for.
+/// Rewrites `x = NULL` as `x IS NULL` if the setting `transform_null_equals` is on. Otherwise
+/// returns `None`.
 fn null_test_for(catalog: &dyn CatalogView, operator: &ast::OperatorExpr) -> Option<ast::Expr> {
     let is_null = |expr: &ast::Expr| {
         matches!(expr, ast::Expr::Literal(ast::Literal { value: ast::LiteralValue::Null, .. }))
@@ -99,7 +100,8 @@ pub(super) fn bind_operator_chain(
     current.ok_or_else(|| error(sqlstate::INTERNAL_ERROR, "an operator without operands", 0))
 }
 
-/// Applies an operator that the binder generates, by its unqualified name.
+/// Applies an operator that the binder itself adds to an expression. The operator is looked up by
+/// its unqualified name.
 pub(super) fn apply_operator(
     binder: &mut Binder<'_>,
     name: &str,

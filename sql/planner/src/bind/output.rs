@@ -34,7 +34,8 @@ impl Postponed {
     }
 }
 
-/// Adds ProjectSet nodes for set-returning calls, with nested calls below those that use them.
+/// Adds ProjectSet nodes for set-returning calls. If one call is an argument of another, its node
+/// is placed below the other's.
 pub fn with_sets(mut input: Logical, mut waiting: Vec<(ColumnId, SetCall)>) -> Logical {
     while !waiting.is_empty() {
         limits::check();
@@ -61,8 +62,8 @@ pub(super) fn output_columns(
     let mut items = Vec::new();
     let mut outputs = Vec::with_capacity(targets.len());
     for Target { name, expr, .. } in targets {
-        // Reuse an existing plan column only if this query produces it. A column of an outer query
-        // is copied to a new column, because an outer join may make the copy NULL.
+        // Reuse an existing plan column only if this query produces it. Copy a column of an outer
+        // query to a new column, because an outer join may have to set the copy to NULL.
         let id = if let Expr::Column { index, ty } = &expr
             && (input.makes(*index)
                 || binder.scopes.current().sets.iter().any(|set| set.0 == *index))
@@ -81,8 +82,8 @@ pub(super) fn output_columns(
     (outputs, items)
 }
 
-/// Returns a column that holds the value of a sort key that is not an output column. If the
-/// projection `items` does not compute the key yet, the key is added to it.
+/// Returns the column that holds the value of `key`, a sort key that is not among the output
+/// columns. If the projection `items` does not compute the key yet, the key is added to it.
 pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Items) -> Expr {
     if matches!(key, Expr::Column { .. }) {
         return key.clone();
@@ -98,9 +99,9 @@ pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Ite
     plan_columns.column(id)
 }
 
-/// Selects the parts of a select list that are evaluated after the sort: volatile items,
-/// set-returning calls and the items that use them, unless the sort `keys` need them. They are
-/// removed from `items` and from the current scope, and returned.
+/// Extracts and returns the parts of a select list that are evaluated after the sort, removing them
+/// from `items` and from the current scope. These parts are volatile items, set-returning calls,
+/// and items that use such calls. Anything that the sort `keys` need is left in place.
 pub(super) fn postpone_past_sort(
     plan_columns: &mut Columns,
     scopes: &mut Scopes,

@@ -9,8 +9,8 @@ use crate::walk::type_of;
 
 /// Adds the field names and types of anonymous records to a resolved call. A record result gets its
 /// fields from the function's OUT parameters or from its polymorphic arguments. If the function
-/// needs the field names of a record argument, `record` in `argument_types` is replaced by an OID
-/// from which these names can be looked up.
+/// needs the field names of a record argument, that argument's entry in `argument_types` is changed
+/// from `record` to an OID that identifies the names.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
     let function = &resolved.definition;
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
@@ -59,8 +59,9 @@ pub fn common_shape(values: &[Expr]) -> i32 {
     common.unwrap_or(-1)
 }
 
-/// `shape` is the number under which the field names and types of an anonymous record are
-/// registered. Returns the number for the same field names without types.
+/// Drops the field types from the description of an anonymous record. `shape` is the number under
+/// which the record's field names and types are registered. Returns the number that stands for the
+/// field names alone.
 pub fn names_only(shape: i32) -> i32 {
     names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
         .map_or(-1, |names| row_type(names).modifier)

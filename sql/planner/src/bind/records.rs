@@ -80,7 +80,7 @@ pub(super) fn all_fields(
     Ok(columns.collect())
 }
 
-/// Binds a list of values that may hold DEFAULT and stars.
+/// Binds a list of values, in which an item may be DEFAULT or may end in `*`.
 pub(super) fn bind_column_values(
     binder: &mut Binder<'_>,
     list: &[ast::Expr],

@@ -122,8 +122,8 @@ fn working_columns(
         .map(|output| (output.name.clone(), plan_columns.facts[output.id].ty))
         .collect();
     apply_column_list(&mut columns, table)?;
-    // Keep only the field names of anonymous record columns, because later iterations may put
-    // records with other field types into them.
+    // For a column that holds anonymous records, keep the field names but drop the field types.
+    // Later iterations may produce records with other field types.
     for (_, ty) in &mut columns {
         if super::record_names::is_anonymous(ty.oid) {
             ty.modifier = super::record_names::names_only(ty.modifier);

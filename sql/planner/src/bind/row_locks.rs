@@ -69,8 +69,7 @@ impl RowLocks {
     }
 
     /// Fails if a locking clause such as FOR UPDATE applies to the query. `what` names the
-    /// construct that prevents locking because its output rows are not table rows, such as GROUP
-    /// BY.
+    /// construct that prevents locking, such as GROUP BY, whose output rows are not table rows.
     pub fn forbid(&self, what: &str) -> SqlResult<()> {
         let own = self.clauses.first().map(|clause| clause.strength);
         match own.or(self.inherited.map(|lock| lock.strength)) {
@@ -90,7 +89,8 @@ impl RowLocks {
         self.forbid("UNION/INTERSECT/EXCEPT")
     }
 
-    /// Rejects a locking clause directly on VALUES. An inherited lock is ignored.
+    /// Rejects a locking clause, such as FOR UPDATE, that is written directly on VALUES. A lock
+    /// inherited from an outer query is ignored.
     pub fn check_values(&self) -> SqlResult<()> {
         let Some(clause) = self.clauses.first() else { return Ok(()) };
         Err(unsupported(format!("{} cannot be applied to VALUES", keywords(clause.strength)), 0))

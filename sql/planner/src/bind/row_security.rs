@@ -77,8 +77,8 @@ pub(super) fn apply_select_policies(
     Ok(guarded(table, terms))
 }
 
-/// Filters the target table's scan inside `input` by the policies for `command`, if given, and
-/// by the SELECT policies if the statement `reads` the target.
+/// Adds row-level security filters to the scan of the target table inside `input`. The policies for
+/// `command` apply if it is given. The SELECT policies apply if the statement `reads` the target.
 pub(super) fn apply_target_policies(
     binder: &mut Binder<'_>,
     input: &mut Logical,
@@ -115,8 +115,9 @@ fn using_terms(
     Ok(terms)
 }
 
-/// The conditions that a row must satisfy for this command: the OR of the permissive policies,
-/// then each restrictive policy with its name.
+/// The conditions that a row must satisfy for this command. The permissive policies are combined by
+/// OR into one unnamed condition. Each restrictive policy then adds a condition of its own, paired
+/// with the policy's name.
 fn policy_conditions(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,

@@ -23,7 +23,8 @@ pub enum Clause {
     Limit,
     Offset,
     Values,
-    /// The only row of an INSERT's VALUES, which may call set-returning functions.
+    /// The VALUES list of an INSERT, if it has exactly one row. Such a row may call set-returning
+    /// functions.
     SingleValues,
     UpdateSet,
     Returning,
@@ -145,8 +146,8 @@ pub struct Item {
     /// Whether the item is a function with a scalar result. Its alias then also refers to that
     /// value.
     pub scalar: bool,
-    /// The item is on the nullable side of an outer join. Without a match, a whole-row reference is
-    /// NULL, not a row of NULLs.
+    /// Whether the item is on the nullable side of an outer join. If the join finds no match, a
+    /// whole-row reference to the item is NULL, not a row of NULLs.
     pub may_be_missing: bool,
 }
 
@@ -182,8 +183,8 @@ pub struct Level {
     /// The names of relations that exist in the query but may not be referenced from the current
     /// clause. They are used for error messages.
     pub unreachable: Vec<String>,
-    /// The names of relations on the left of a RIGHT or FULL join. Its right side may not refer to
-    /// them, even with LATERAL.
+    /// The names of the relations on the left side of a RIGHT or FULL join. The join's right side
+    /// may not refer to them, even with LATERAL.
     pub not_lateral: Vec<String>,
     /// Name lookup skips this level, for example while a non-LATERAL subquery in its FROM is bound.
     pub hidden: bool,
@@ -212,8 +213,8 @@ pub struct Level {
     /// The columns that are in scope but that `*` omits, each with its table qualifier. An example
     /// is a column that CYCLE adds, as seen from the recursive term.
     pub unlisted: Vec<(String, ScopeColumn)>,
-    /// For each FROM item that is on the nullable side of an outer join and has no `ctid`: its name
-    /// and a marker column. The marker is NULL if the join found no matching row of that item.
+    /// The name and the marker column of each FROM item that is on the nullable side of an outer
+    /// join and has no `ctid`. The marker is NULL if the join found no matching row of that item.
     pub presence_markers: Vec<(String, ColumnId)>,
 }
 

@@ -32,8 +32,8 @@ use crate::walk::type_of;
 /// The name of the hidden column that counts the recursion depth for SEARCH BREADTH FIRST. The
 /// control character avoids collisions with users' column names.
 const DEPTH: &str = "\u{1}depth";
-/// The hidden table alias by which the generated SQL refers to the SEARCH and CYCLE columns of the
-/// working table, that is, of the previous iteration's row.
+/// The hidden table alias for the previous iteration's row in the working table. The generated SQL
+/// uses it to refer to that row's SEARCH and CYCLE columns.
 const BEFORE: &str = "\u{1}before";
 
 /// A column that SEARCH or CYCLE adds to a recursive query, with the SQL that computes it in the

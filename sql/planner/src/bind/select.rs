@@ -197,10 +197,10 @@ fn add_sort_and_limit(
     if limit.is_none() && offset.is_none() {
         return Ok(postponed.over(input));
     }
-    // Some select-list items are evaluated after the sort. They go below the limit if there is an
-    // OFFSET, because they must also be evaluated for the rows that it skips, or if they include
-    // set-returning calls, which change the number of rows. Otherwise they go above it, so that the
-    // limit stays directly above the sort, which allows a top-N sort.
+    // Place the select-list items that are evaluated after the sort. With an OFFSET they go below
+    // the limit, because they must also be evaluated for the skipped rows. They also go below it if
+    // they include set-returning calls, which change the number of rows. Otherwise they go above
+    // the limit, so that it stays directly above the sort and a top-N sort is possible.
     let input = if offset.is_some() || postponed.has_sets() {
         std::mem::take(&mut postponed).over(input)
     } else {
@@ -495,8 +495,9 @@ fn bind_order_expression(
     bind_sort_target(binder, &item.expr, targets, "ORDER BY", Clause::OrderBy)
 }
 
-/// Binds an ORDER BY or DISTINCT ON item: an output's name, its position, or any expression.
-/// Also returns the position of the target that it names.
+/// Binds an ORDER BY or DISTINCT ON item, which may be the name of an output column, the position
+/// of one, or any expression. If the item names an output column, also returns that column's
+/// position.
 fn bind_sort_target(
     binder: &mut Binder<'_>,
     expr: &ast::Expr,

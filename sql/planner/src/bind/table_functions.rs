@@ -106,8 +106,8 @@ pub(super) fn bind_table_function(
         returned.push(id);
         shown.push(id);
     }
-    // Also make the function's only result available as `alias.alias`. Views stored by earlier
-    // releases use that name, even if the result has fields or a name of its own.
+    // If the function has a single result column, also make it available as `alias.alias`. Views
+    // stored by earlier releases use that name, even if the result has fields or a name of its own.
     if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
         let column = ScopeColumn { name: name.clone(), expr: binder.columns.column(only) };
         binder.scopes.current().unlisted.push((name.clone(), column));

@@ -46,8 +46,8 @@ fn deferrable_key(
     })
 }
 
-/// Binds everything that writes to the table must check or maintain. Expressions refer to
-/// positions in the row.
+/// Binds the constraints, indexes and other definitions that a write to this table must check or
+/// maintain. The bound expressions refer to columns by their position in the row.
 pub(crate) fn bind_write_target(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,

@@ -16,8 +16,9 @@ fn is_system_column(plan_columns: &Columns, id: ColumnId) -> bool {
 }
 
 /// Rewrites `xmin = pg_current_xact_id()::xid`, the usual test for whether this transaction wrote a
-/// row. In Quorate, `xmin` identifies a row version and is not a transaction id. So the id is
-/// replaced by the `xmin` value of the rows that the current transaction writes.
+/// row. In Quorate, `xmin` identifies a row version and is not a transaction id. So the rewrite
+/// replaces the transaction id with the `xmin` value that this transaction gives to the rows it
+/// writes.
 pub(super) fn rewrite_xmin_comparison(plan_columns: &Columns, operands: &mut [Expr]) {
     let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && is_system_column(plan_columns, *index));
     if operands.iter().any(is_stamp) {
@@ -38,8 +39,8 @@ pub(super) fn selects_row_keys(plan_columns: &Columns, plan: &SubPlan) -> bool {
         .is_some_and(|query| query.columns.iter().all(|id| is_system_column(plan_columns, *id)))
 }
 
-/// Wraps a `tid` or `tid[]` operand in a call that converts it to row keys of the tables whose
-/// `ctid` the statement uses. Other operands are returned unchanged.
+/// Wraps a `tid` or `tid[]` operand in a call that converts it to row keys. The call searches the
+/// tables whose `ctid` column the statement uses. Operands of other types are returned unchanged.
 pub(super) fn resolve_tid(
     catalog: &dyn CatalogView,
     plan_columns: &Columns,

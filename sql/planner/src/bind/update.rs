@@ -31,8 +31,8 @@ use crate::logical::{BoundDelete, BoundUpdate, ColumnId, Join, Logical};
 use crate::plan::{Access, JoinKind};
 use crate::walk::{self, type_of};
 
-/// Brings the target table into scope and joins the FROM or USING items to it. Also returns the
-/// first column of the target's row.
+/// Brings the target table into scope and joins the FROM or USING items to it. Also returns the id
+/// of the first column of the target's row.
 fn bind_write_source(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,

@@ -73,9 +73,9 @@ impl WritableView {
         self.layers.last().and_then(|layer| checked_role(&layer.view))
     }
 
-    /// For each view that the write goes through, outermost first, returns a role and the relation
-    /// that the view selects from. The role is the one whose privileges on that relation are
-    /// checked; `None` is the current user.
+    /// Returns a pair for each view that the write goes through, outermost view first. The pair
+    /// holds the role whose privileges are checked (`None` for the current user), and the relation
+    /// that the view selects from.
     fn steps(&self) -> impl Iterator<Item = (Option<types::Oid>, &Arc<Relation>)> {
         let below = self.layers.iter().skip(1).map(|layer| &layer.view).chain([&self.base]);
         self.layers.iter().map(|layer| checked_role(&layer.view)).zip(below)
@@ -338,9 +338,10 @@ pub(super) fn resolve_writable_view(
     }
 }
 
-/// Records the privileges that a write through views needs. For each view, its owner (or the
-/// current user, with `security_invoker`) needs `access` on the written columns of the relation
-/// that the view selects from. `positions` are column positions in the base table.
+/// Records the privileges that a write through views needs. Each view needs `access` on the written
+/// columns of the relation that it selects from. The privilege is checked for the view's owner, or
+/// for the current user if the view has `security_invoker`. `positions` are column positions in the
+/// base table.
 pub(super) fn require_view_writes(
     binder: &mut Binder<'_>,
     through: &WritableView,
@@ -366,9 +367,10 @@ pub(super) fn require_view_writes(
     }
 }
 
-/// Returns whether the statement reads any column of the table or view that it writes to. If it
-/// does, and it writes through views, also records that each view's owner (or the current user,
-/// with `security_invoker`) needs SELECT on the columns that the view uses.
+/// Returns whether the statement reads any column of the table or view that it writes to. If such a
+/// statement writes through views, also records that SELECT is needed on the columns that each view
+/// uses. That privilege is checked for the view's owner, or for the current user if the view has
+/// `security_invoker`.
 pub(super) fn reads_target(
     binder: &mut Binder<'_>,
     through: Option<&WritableView>,
@@ -385,7 +387,7 @@ pub(super) fn reads_target(
     Ok(reads)
 }
 
-/// Runs the closure with privileges checked as the role that accesses the view's base table,
+/// Runs the closure under the privileges of the role that accesses the view's base table, which is
 /// normally the view's owner. If `through` is `None`, the role is unchanged.
 pub(super) fn as_view_owner<T>(
     binder: &mut Binder<'_>,
@@ -435,8 +437,8 @@ fn bind_layers(
     first: ColumnId,
 ) -> Result<ViewRow, LayerError> {
     let role = binder.privileges.role();
-    // Set aside the tracking of the written row while binding the views' queries. The columns that
-    // a view reads must not count as the statement reading its target.
+    // Suspend the tracking of reads of the written row while the views' queries are bound. When a
+    // view reads a column, that must not count as a read of the target by the statement.
     let written_row = std::mem::take(&mut binder.written_row);
     let bound = binder
         .isolated(|binder| binder.stored_text(|binder| bind_each_layer(binder, through, first)));
@@ -527,7 +529,8 @@ pub(super) fn view_item(view: &Relation, row: &ViewRow, name: String) -> Item {
     }
 }
 
-/// Returns the base table position of a target column of `named`, which may be a view.
+/// Returns the position in the base table of the column that `target` names. `named` is the
+/// relation that the statement names, which may be a view.
 pub(super) fn written_position(
     named: &Relation,
     row: Option<&ViewRow>,

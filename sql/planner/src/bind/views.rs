@@ -62,8 +62,8 @@ pub(super) fn bind_sequence_query(
     bind_isolated_query(binder, &query, binder.privileges.role(), None)
 }
 
-/// Binds the query of a view or sequence as `owner`, with no access to the enclosing
-/// statement's names.
+/// Binds the query of a view or sequence under the privileges of `owner`. The query cannot refer to
+/// names of the enclosing statement.
 fn bind_isolated_query(
     binder: &mut Binder<'_>,
     query: &ast::Query,

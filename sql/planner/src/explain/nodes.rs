@@ -16,11 +16,12 @@ use crate::walk;
 
 /// One node of the tree that is printed.
 pub struct Node<'p> {
-    /// The plan node whose output rows this EXPLAIN node reports. EXPLAIN merges filters and
-    /// projections into the node below them; this is then the topmost of the merged plan nodes.
+    /// The plan node whose output rows this EXPLAIN node reports. When EXPLAIN merges filters and
+    /// projections into the node below them, this field holds the topmost of the merged plan nodes.
     pub plan: Option<&'p Plan>,
-    /// The plan node from which this EXPLAIN node takes its counts of storage reads and filtered
-    /// rows. If several plan nodes are shown as this one EXPLAIN node, it is the lowest of them.
+    /// The plan node that supplies this EXPLAIN node's counts of storage reads and filtered rows.
+    /// If several plan nodes are merged into this EXPLAIN node, the lowest of them supplies the
+    /// counts.
     pub reader: Option<&'p Plan>,
     pub name: String,
     /// The text that follows the node's name in the text format, such as `using i on t`.
@@ -718,7 +719,8 @@ fn column_names(plan: &Plan) -> Vec<String> {
     plan.columns.iter().map(|column| column.name.clone()).collect()
 }
 
-/// The node of a join. `keys` is the property with the equalities of a hash or merge join.
+/// Builds the EXPLAIN node of a join. For a hash or merge join, `keys` holds the name and the text
+/// of the property that lists the join's equalities.
 fn join_node<'p>(
     method: &str,
     kind: JoinKind,

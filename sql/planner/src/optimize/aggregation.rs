@@ -29,8 +29,8 @@ pub(super) fn plan_groups(
     aggregation: Aggregation,
     need: &Need,
 ) -> SqlResult<Physical> {
-    // Sort the input in the order that the parent node prefers only if the parent reads just the
-    // first rows. Otherwise use the order of the GROUP BY keys, which an index is more likely to
+    // If the parent node reads only the first rows, sort the input in the order that the parent
+    // prefers. Otherwise use the order of the GROUP BY keys, which an index is more likely to
     // provide.
     let wanted = if need.limit.is_some() { &need.order[..] } else { &[] };
     let (order, serves) = input_order(planner, &aggregation, wanted).unwrap_or_default();

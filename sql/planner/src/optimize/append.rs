@@ -36,9 +36,10 @@ pub(super) fn plan_append(
         }
         planned.push((input, own, inner.order));
     }
-    // Use a Merge Append only if no input needs a full sort or, under a LIMIT, if at most half of
-    // the rows do. Otherwise one sort above an Append is better: under a LIMIT it keeps only the
-    // first rows, whereas a sort of each input would keep all of its rows.
+    // Use a Merge Append only if no input needs a full sort. Under a LIMIT, also use it if the
+    // inputs that need one hold at most half of the rows. Otherwise a single sort above an Append
+    // is better: under a LIMIT that sort keeps only the first rows, whereas sorting each input
+    // keeps all rows.
     let merges = !need.order.is_empty()
         && !planner.settings.is_reference
         && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);

@@ -371,8 +371,9 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
     total
 }
 
-/// Whether the condition `term` repeats one of the `known` conditions, or shares a column with one
-/// where either is an OR. Their selectivities are then not independent.
+/// Whether the condition `term` overlaps one of the `known` conditions, so that their selectivities
+/// are not independent. Two conditions overlap if they are equal, or if they share a column and at
+/// least one of them is an OR.
 fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     let columns = |expr: &Expr| {
         let mut found = BTreeSet::new();

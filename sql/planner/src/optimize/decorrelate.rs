@@ -153,9 +153,9 @@ fn plain_aggregate(
     plain.then_some((aggregation, value))
 }
 
-/// Decorrelates an aggregate subquery: groups it by the inner operands of the equalities in
-/// `correlation`, which link it to the outer query. Returns the join conditions that match an outer
-/// row to its group.
+/// Decorrelates an aggregate subquery. `correlation` holds the equalities that link the subquery to
+/// the outer query, and the subquery's side of each equality becomes a grouping key. Returns the
+/// join conditions that match an outer row to its group.
 fn group_by(
     groups: &mut Aggregation,
     correlation: &[Expr],
@@ -174,9 +174,9 @@ fn group_by(
             .into_iter()
             .position(|(inner, outer)| is_correlation(inner, outer))?;
         let inner = &call.arguments[side];
-        // Grouping evaluates the key for all rows of the subquery. If the key may raise an error,
-        // do the rewrite only if the original subquery also evaluates it for all rows, that is, if
-        // no other condition can precede it.
+        // After the rewrite, the grouping key is evaluated for all rows of the subquery. So if the
+        // key may raise an error, rewrite only if the original subquery also evaluates it for all
+        // rows. That is the case if no other condition can be evaluated first.
         if may_fail(inner)
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {

@@ -43,10 +43,11 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    // Factor out of the OR the conditions that all branches share. A shared condition that may
-    // raise an error is factored out only if all conditions before it are too, because those may
-    // prevent the error. Otherwise it stays in the branches; if it is an equality, a copy is also
-    // added after the OR, where it can still serve as a join or index key.
+    // Factor out of the OR the conditions that all branches share. If a shared condition may raise
+    // an error, factor it out only if all earlier conditions are factored out too, because they may
+    // prevent the error. Otherwise leave it in the branches. If a condition left in the branches is
+    // a shared equality, also add a copy after the OR, where it can still serve as a join or index
+    // key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
@@ -81,8 +82,8 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     result.extend(keys);
 }
 
-/// Derives from an OR over several tables a condition that uses only the columns of `side`, and
-/// that holds whenever the OR does.
+/// `term` is an OR that refers to several tables. Returns a condition that the OR implies and that
+/// uses only the columns of `side`.
 pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     let Expr::Or(branches) = term else {
         return None;

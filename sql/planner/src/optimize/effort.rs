@@ -24,9 +24,9 @@ const QUICK: &[&str] = &[
     "uuidv7",
     "clock_timestamp",
 ];
-/// The limits for a statement to count as `Effort::Trivial`. `TRIVIAL_ROWS` is the largest LIMIT of
-/// a scan. `TRIVIAL_VALUES` is the most rows of a VALUES list, and the most keys of a unique
-/// lookup.
+/// The limits within which a statement counts as `Effort::Trivial`. A scan's LIMIT may be at most
+/// `TRIVIAL_ROWS`. A VALUES list may have at most `TRIVIAL_VALUES` rows, and a unique lookup at
+/// most that many keys.
 const TRIVIAL_ROWS: i64 = 64;
 const TRIVIAL_VALUES: usize = 16;
 
@@ -136,8 +136,8 @@ fn of_target(target: &Target) -> Effort {
     ])
 }
 
-/// Classifies how much work or waiting the evaluation of a scan's expressions involves, regardless
-/// of how many rows the scan reads.
+/// Classifies how much work or waiting is needed to evaluate a scan's expressions. The number of
+/// rows that the scan reads is not considered.
 fn of_scan_expressions(scan: &Scan) -> Effort {
     if scan.bitmap.is_some() || scan.nearest.is_some() {
         return Effort::General;

@@ -13,8 +13,9 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
-/// For each equality `a = b` in `on` where `a` has a `known` value and `b` is a column of `side`:
-/// removes the equality from `on`, and adds `b = value` to `conditions`.
+/// Replaces join conditions with filters on `side`. It applies to each equality `a = b` in `on`
+/// where `known` gives a value for `a`, and `b` is a column of `side`. The equality is removed from
+/// `on`, and `b = value` is added to `conditions`.
 pub fn transfer(
     on: &mut Vec<Expr>,
     known: &dyn Fn(ColumnId) -> Option<Expr>,
@@ -66,8 +67,8 @@ pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
     found.cloned()
 }
 
-/// Finds a condition `column = value` that all output rows of `node` satisfy, where the value is
-/// the same for all rows. Applies [`among`] to the filters in the tree.
+/// Finds a condition `column = value` that holds for every output row of `node`. The value must be
+/// the same for all rows. The search applies [`among`] to the filters in the tree.
 pub fn within(node: &Logical, column: ColumnId) -> Option<Expr> {
     limits::check();
     match node {

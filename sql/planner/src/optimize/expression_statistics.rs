@@ -1,4 +1,5 @@
-//! The selectivity of `expression = value`, where CREATE STATISTICS names the expression.
+//! Estimates the selectivity of `expression = value` for an expression that has statistics from
+//! CREATE STATISTICS.
 
 use std::cell::Cell;
 

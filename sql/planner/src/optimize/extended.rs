@@ -145,8 +145,8 @@ fn decisive<'v>(
     sum
 }
 
-/// Combines two selectivities: `mcv`, for the rows that the list of most common values (MCV)
-/// covers, and an estimate for all other rows. The second estimate assumes independent columns, and
+/// Adds two selectivities. The first, `mcv`, is for the rows that the list of most common values
+/// (MCV) covers. The second is an estimate for all other rows. It assumes independent columns, and
 /// is capped at the fraction of rows that the list does not cover.
 fn combined(mcv: f64, independent_mcv: f64, total: f64, simple: f64) -> f64 {
     let other = (simple - independent_mcv).clamp(0.0, 1.0).min((1.0 - total).max(0.0));
@@ -311,9 +311,10 @@ impl Estimator<'_> {
             };
             let (first, second) = (from.iter().map(of).product::<f64>(), of(to));
             // Estimate the probability that the condition on column `to` holds, given that the
-            // conditions on the columns `from` hold. The fraction `degree` of the rows follows the
-            // functional dependency. In those rows the condition on `to` is implied, unless it is
-            // more selective than the conditions on `from`. In the other rows it is independent.
+            // conditions on the columns `from` hold. `degree` is the fraction of rows that obey the
+            // functional dependency. In those rows, the conditions on `from` imply the condition on
+            // `to`, unless the latter is more selective. In the other rows, the conditions are
+            // independent.
             let implied = if first <= second { 1.0 } else { second / first };
             let conditional = degree * implied + (1.0 - degree) * second;
             kept.iter_mut().filter(|known| known.0 == *to).for_each(|known| known.1 = conditional);
@@ -374,16 +375,16 @@ impl Estimator<'_> {
         }
         left.iter().for_each(|id| take(self.distinct(*id)));
         let Some(tuples) = tuples else { return product };
-        // Columns are often correlated. So assume that several columns have at most one distinct
-        // combination per ten rows, unless one of the columns alone has more distinct values than
-        // that.
+        // Columns are often correlated, so cap the number of distinct combinations of several
+        // columns at a tenth of the table's rows. If one column alone has more distinct values than
+        // that, use its count as the cap.
         let most = if count > 1 { (tuples * 0.1).max(largest).min(tuples) } else { tuples };
         let mut groups = product.min(most);
         let rows = self.rows.min(tuples);
         if rows < tuples {
-            // Reduce the group count to the groups that are expected to have a row left after
-            // filtering. This is a simplified form of Yao's formula, which assumes that the filter
-            // picks rows at random.
+            // Count only the groups that are expected to keep at least one row after filtering.
+            // This is a simplified form of Yao's formula, which assumes that the filter picks rows
+            // at random.
             groups *= 1.0 - ((tuples - rows) / tuples).powf(tuples / groups);
         }
         cost::whole_rows(groups)

@@ -18,8 +18,8 @@ use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
 use crate::{families, tree, walk};
 
 /// Splits an aggregation into one aggregation per call, each of which reads only the first row in
-/// index order. Returns `None` unless all calls are minima or maxima and these reads are cheaper
-/// than a scan.
+/// index order. Returns `None` unless every call computes a minimum or a maximum. Also returns
+/// `None` unless these reads are cheaper than a scan.
 pub(super) fn extreme_probes(
     planner: &mut Planner<'_>,
     whole: &mut Aggregation,
@@ -85,8 +85,9 @@ fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
     is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
 }
 
-/// Plans an aggregation that was split into `probes`: one small aggregation for each `min` or `max`
-/// call, which reads a single row. Their one-row results are cross-joined.
+/// Plans an aggregation that was split into `probes`. Each probe is a small aggregation that
+/// computes one `min` or `max` call by reading a single row. The one-row results of the probes are
+/// cross-joined.
 pub(super) fn plan_extremes(
     planner: &mut Planner<'_>,
     probes: Vec<Aggregation>,

@@ -97,9 +97,9 @@ fn is_total(expr: &Expr) -> bool {
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
         | Expr::AnyAll { function, .. } => is_comparison(function),
-        // Of all subqueries, count only an uncorrelated IN, ANY or ALL as unable to fail. Its rows
-        // do not depend on the outer row, so evaluating it for other rows cannot cause a new error,
-        // provided that its comparisons cannot fail.
+        // Only one kind of subquery counts as unable to fail: an uncorrelated IN, ANY or ALL whose
+        // comparisons cannot fail. Its rows do not depend on the outer row, so evaluating it for
+        // additional outer rows cannot cause a new error.
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Quantified { tests, .. } => {
                 plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))
@@ -139,8 +139,8 @@ fn is_total_call(call: &Call) -> bool {
         return true;
     }
     match (operator_name(function.oid), &*function.arguments) {
-        // A pattern match raises an error only if the pattern is malformed. With a constant
-        // pattern, whether it fails does not depend on the row.
+        // A pattern match raises an error only if the pattern is malformed. So a match with a
+        // constant pattern fails either for every row or for none.
         (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
             call.arguments.last().is_some_and(walk::is_constant)
         }

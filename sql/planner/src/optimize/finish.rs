@@ -12,9 +12,10 @@ use crate::logical::ColumnId;
 use crate::plan::{Operator, Plan};
 use crate::walk;
 
-/// Tracks the outer columns used by the right side of a join that runs once per left row. Such
-/// joins can nest, so this is a stack with one frame for each right side being planned, innermost
-/// last. A frame lists the outer columns, each with the parameter slot that passes its value.
+/// Tracks the outer columns that a join's right side uses, if that side runs once per left row.
+/// Such joins can nest, so this is a stack with one frame for each right side being planned,
+/// innermost last. A frame lists the outer columns, each with the parameter slot that passes its
+/// value.
 #[derive(Default)]
 pub(super) struct OuterReferences {
     frames: Vec<Vec<(ColumnId, ExecParameter)>>,
@@ -33,7 +34,7 @@ impl OuterReferences {
     }
 }
 
-/// The plans of subqueries without parameters, by their place in
+/// The plans of the subqueries that have no parameters, keyed by their position in
 /// [`crate::logical::Columns::subqueries`].
 #[derive(Default)]
 pub(super) struct InitPlans(HashMap<usize, Arc<Plan>>);
@@ -175,8 +176,8 @@ impl Planner<'_> {
 }
 
 /// Whether a projection that selects the columns `wanted` can be merged with the projection `from`
-/// below it. Merging must not change how often volatile functions are called, and a subquery may
-/// contain such calls.
+/// below it. Merging must not change how often a volatile function is called. It must not change
+/// how often a subquery runs either, because the subquery may call such a function.
 fn can_pick(wanted: &[Expr], from: &[Expr]) -> bool {
     let times = |position: usize| {
         let is_it = |expr: &&Expr| matches!(expr, Expr::Column { index, .. } if *index == position);

@@ -21,8 +21,8 @@ pub fn truth(expr: &Expr) -> Option<Option<bool>> {
     }
 }
 
-/// Folds bottom-up. An expression that raises an error is left unfolded, so that it fails only if
-/// it is executed.
+/// Folds constant subexpressions, from the bottom up. An expression that raises an error is left
+/// unfolded, so that it fails only if it is executed.
 pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
     match expr {
         Expr::Constant { .. }
@@ -180,9 +180,9 @@ fn between(slot: ExecParameter, value: &Expr, body: &Expr) -> Option<Expr> {
     Some(plain)
 }
 
-/// Turns a comparison of a date with a constant timestamp at midnight into one of dates, which is
-/// cheaper and can use an index. A date converts to its midnight, so all six comparisons keep their
-/// meaning.
+/// Turns a comparison between a date and a constant timestamp at midnight into a comparison of two
+/// dates, which is cheaper and can use an index. A date converts to the timestamp of its midnight,
+/// so all six comparison operators keep their meaning.
 fn compare_as_dates(expr: &mut Expr) {
     const DAY: i64 = 86_400_000_000;
     let Expr::Call(call) = expr else {

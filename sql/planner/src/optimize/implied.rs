@@ -176,8 +176,8 @@ fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     }
 }
 
-/// Whether the known comparison `fact` implies another comparison: that of `operand` with the
-/// constant `value`, by the operator `kind`.
+/// Whether the known comparison `fact` implies the condition `operand <kind> value`, where `kind`
+/// is a comparison operator and `value` is a constant.
 fn compared(fact: &Fact<'_>, operand: &Expr, kind: Comparison, (value, ty): (&Datum, Oid)) -> bool {
     if value.is_null() || !same(fact.operand, operand) || !comparable(fact.ty, ty) {
         return false;
@@ -328,7 +328,7 @@ mod tests {
         }
     }
 
-    /// Test conditions that contain neither AND nor OR.
+    /// Builds the simple conditions for the tests: those that contain neither AND nor OR.
     fn simple() -> Vec<Expr> {
         let mut found = Vec::new();
         for name in ["=", "<>", "<", "<=", ">", ">="] {
@@ -464,8 +464,8 @@ mod tests {
         let pairs = simple.iter().flat_map(|term| simple.iter().map(move |other| (term, other)));
         let proven = pairs.filter(|(term, condition)| check(term, condition)).count();
         // Check that the prover finds at least 750 of the roughly 2,000 implications that hold. It
-        // misses those that apply IS TRUE or a similar test to a comparison, and those with
-        // quantifiers other than `= ANY` and `<> ALL`.
+        // misses implications in which IS TRUE or a similar test is applied to a comparison. It
+        // also misses those with quantifiers other than `= ANY` and `<> ALL`.
         assert!(proven >= 750, "{proven} proven");
     }
 
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn predicate_prover_finds_common_partial_index_implications() {
+    fn predicate_prover_proves_typical_partial_index_predicates() {
         let x = |name: &str, value| call(name, column(X), number(Some(value)));
         let present = null_test(column(X), true);
         let proven = [

@@ -17,8 +17,8 @@ use crate::logical::Table;
 use crate::plan::{Bound, EqualTo, IndexRange};
 use crate::{families, walk};
 
-/// The largest number of value combinations in the skipped columns for which a skip scan is
-/// considered.
+/// A skip scan is considered only if the skipped columns have at most this many combinations of
+/// values.
 const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 
 pub struct IndexSearch {
@@ -49,9 +49,8 @@ pub struct TableIndex<'a> {
     pub rows: f64,
 }
 
-/// One index range that was derived from a list of conditions. `used` and `exact` have a flag for
-/// each condition: `used` tells whether the range was derived from that condition, and `exact`
-/// whether all rows in the range satisfy it.
+/// One index range, derived from a list of conditions. For each condition, `used` tells whether the
+/// range was derived from it, and `exact` tells whether all rows in the range satisfy it.
 struct Matched {
     range: IndexRange,
     used: Vec<bool>,

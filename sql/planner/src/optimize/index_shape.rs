@@ -46,8 +46,8 @@ impl IndexShape {
     }
 }
 
-/// Caches the bound keys and predicate of each index. The cache key is the id of the table's first
-/// column and the index's position in the table.
+/// Caches the bound keys and predicate of each index. The cache key is a pair: the id of the
+/// table's first column, and the position of the index among the table's indexes.
 #[derive(Default)]
 pub(super) struct ShapeCache(RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>);
 

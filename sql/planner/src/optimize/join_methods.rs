@@ -1,6 +1,6 @@
-//! Chooses the algorithm for a join of two inputs. In order of preference, the algorithms are: an
-//! index join, a right side that runs once per left row with that row's values as parameters, a
-//! hash join, a merge join, and a nested loop.
+//! Chooses the algorithm for a join of two inputs. An index join is preferred. The next choice is
+//! to run the right side once per left row, with that row's values as parameters. After that come a
+//! hash join, a merge join and a nested loop, in this order.
 
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -18,7 +18,7 @@ use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
 use crate::{families, walk};
 
-/// A join of two inputs whose left side is planned, and whose algorithm is not yet chosen.
+/// A join whose left input has been planned, but whose algorithm has not been chosen yet.
 struct Pair {
     kind: JoinKind,
     left: Physical,
@@ -36,8 +36,9 @@ struct Pair {
     /// The estimated number of left rows needed to produce the rows that the parent wants, if the
     /// left side can stop early. It can be less than one if a left row has many matches.
     left_goal: Option<f64>,
-    /// Whether the join must keep the order of its left side in order to stop after `left_goal`
-    /// left rows. This is the case if the parent node wants its first rows in that order.
+    /// Whether the join must preserve the order of its left side so that it can stop after
+    /// `left_goal` left rows. This is the case if the parent node wants its first rows in that
+    /// order.
     keeps_order: bool,
 }
 
@@ -45,8 +46,7 @@ struct Pair {
 /// enforce.
 type Search = (Access, Vec<Expr>);
 
-/// The plan for a join's right side that runs once per left row, with that row's join keys as
-/// parameters.
+/// A plan that runs a join's right side once per left row, with that row's join keys as parameters.
 struct KeyedPlan {
     right: Physical,
     parameters: Vec<(ExecParameter, Expr)>,
@@ -88,9 +88,9 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // A nested loop is the only algorithm left, so reject the joins that may not use one. These
-    // include a FULL JOIN whose condition is not constant. The executor could run it, but
-    // PostgreSQL rejects it, and so does Quorate unless `quorate.reference_plan` is on.
+    // Only a nested loop is left as an algorithm, so reject the joins that may not use one. These
+    // include a FULL JOIN whose condition is not constant. The executor could run such a join, but
+    // PostgreSQL rejects it. Quorate rejects it too, unless `quorate.reference_plan` is on.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
         || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
@@ -131,10 +131,10 @@ impl Pair {
             free.clear();
             free_columns(&mut right, &mut free);
         }
-        // Decide whether this join passes parameters to its right side. Besides columns of the left
-        // side, the right side may refer to columns of an enclosing join, and this join passes
-        // those too. The exception is a right or full join, which reads its right side only once;
-        // the enclosing join then passes its own columns.
+        // Decide whether this join passes parameters to its right side. The right side may refer to
+        // columns of the left side and to columns of an enclosing join. Normally this join passes
+        // both kinds. But a right or full join reads its right side only once, so it leaves the
+        // enclosing join to pass its own columns.
         let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
@@ -294,8 +294,8 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop is cheaper than a hash join when the parent node wants only the first
-    /// rows, in the order of the join's left side. A hash join loses that order if it spills, so it
+    /// Whether a nested loop is cheaper than a hash join for a parent node that wants only the
+    /// first rows, in the order of the left side. A hash join loses that order if it spills, so it
     /// would have to read the whole left side and sort the result.
     fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
@@ -553,8 +553,8 @@ pub(super) fn lookup(
         }
     }
     let mut access = best?;
-    // Of the conditions that the index range does not enforce, those that refer to the left side
-    // must be checked by the join, not by the scan.
+    // Some conditions are not enforced by the index range. If such a condition refers to the left
+    // side, the join must check it instead of the scan.
     let mut residual = residual;
     let (own, joined): (Vec<Expr>, Vec<Expr>) = std::mem::take(&mut access.rest)
         .into_iter()

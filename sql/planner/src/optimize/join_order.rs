@@ -1,9 +1,9 @@
-//! Chooses the order of inner joins: by dynamic programming over left-deep orders for up to twelve
-//! inputs, and greedily for more.
+//! Chooses the order of inner joins. For up to twelve inputs it uses dynamic programming over
+//! left-deep orders, and for more inputs a greedy search.
 //!
 //! Semi- and anti-joins only filter rows, so they may be placed anywhere after the inputs that they
-//! refer to. The search treats their right sides as inputs that must follow those inputs and that
-//! shrink the result.
+//! refer to. The search treats the right side of such a join as one more input, which has this
+//! placement rule and shrinks the result.
 //!
 //! Equated columns form equivalence classes: `a = b AND b = c` allows joining `a` with `c` first,
 //! and makes one equality redundant in the second join. This applies only to equalities within one
@@ -63,8 +63,8 @@ struct Lookup {
 struct KeyColumn {
     /// The selectivity of an equality on this column in the table's own filter, if there is one.
     own: Option<f64>,
-    /// One entry for each equality with columns of other join inputs: the bit set of those inputs,
-    /// and the selectivity.
+    /// One entry for each equality between this column and columns of other join inputs. An entry
+    /// holds the bit set of those inputs and the equality's selectivity.
     joined: Vec<(u64, f64)>,
 }
 
@@ -91,21 +91,22 @@ impl Lookup {
     }
 }
 
-/// One input of a group of inner joins that are reordered together, with its estimates.
+/// One input of a set of inner joins whose order is being chosen, with its estimates.
 struct Leaf {
     rows: f64,
     /// If this join input is a table: its row count before its filter is applied.
     all_rows: f64,
     cost: f64,
-    /// The set of inputs that must be joined before this one: those that it references (LATERAL),
-    /// or, for the right side of a semi- or anti-join, those whose rows it filters.
+    /// The set of inputs that must be joined before this one. For a LATERAL input, these are the
+    /// inputs that it references. For the right side of a semi- or anti-join, they are the inputs
+    /// whose rows it filters.
     depends: u64,
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// Further ways to search this join input for one row of the other inputs, besides the index
-    /// lookups in `lookups`. Each entry holds the bit set of the inputs that supply the search
-    /// values, and the cost of one search.
+    /// Ways to search this join input other than the index lookups in `lookups`. Each search takes
+    /// its values from one row of other inputs. An entry holds the bit set of those inputs and the
+    /// cost of one search.
     keyed: Vec<(u64, f64)>,
 }
 
@@ -153,8 +154,8 @@ pub fn match_fraction(
 pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
     match kind {
         JoinKind::Semi => match_fraction.max(1e-6),
-        // Assume that an anti-join keeps some rows even if all values seem to match; otherwise the
-        // query would be pointless.
+        // Assume that an anti-join keeps some rows even if all values seem to match, because nobody
+        // would write the query if it returned nothing.
         _ => (1.0 - match_fraction).max(0.02),
     }
 }
@@ -163,7 +164,8 @@ pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
 #[derive(Default)]
 pub struct Classes {
     sets: Vec<Vec<ColumnId>>,
-    /// The sets of columns that the conditions of the joins built so far have made equal.
+    /// The sets of columns that are already known to be equal, because a join built earlier has
+    /// checked their equality.
     joined: Vec<Vec<ColumnId>>,
 }
 
@@ -202,8 +204,8 @@ impl Classes {
                     });
                     if let Some((x, y, call)) = sample {
                         let mut term = Expr::Call(Box::new(call.clone()));
-                        // Build the implied equality from a copy of an existing one. Replace only
-                        // its columns, so that its relabeling casts are kept.
+                        // Build the implied equality by copying an existing equality. Replace only
+                        // the columns in the copy, so that its relabeling casts are kept.
                         walk::replace(&mut term, &mut |part| match part {
                             Expr::Column { index, .. } if index == x => {
                                 Some(planner.columns.column(a))
@@ -226,10 +228,10 @@ impl Classes {
         self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
     }
 
-    /// Removes from `on`, the conditions of the next join, the equalities that follow from
-    /// equalities that earlier joins have already checked. Two columns in one equivalence class
-    /// have not always been compared yet, because no implied equality is added between columns of
-    /// different types. So `self.joined` tracks which columns have been.
+    /// Removes redundant equalities from `on`, the conditions of the next join. An equality is
+    /// redundant if it follows from those that earlier joins have checked, which `self.joined`
+    /// tracks. Sharing an equivalence class is not enough: no implied equality is added between
+    /// columns of different types, so two columns of one class may not have been compared yet.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
         on.retain(|term| match (self.place(term), equal_columns(term)) {
             (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
@@ -623,9 +625,9 @@ pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[
     planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
 }
 
-/// A lower bound on the fraction of rows that the conditions keep. `IS NULL` on a column of a left
-/// join's right side keeps the unmatched rows, as an anti-join would, even if the table has no
-/// NULLs in that column.
+/// A lower bound on the fraction of rows that the conditions keep. It matters when a condition
+/// tests a column of a left join's right side with `IS NULL`. Such a test keeps the unmatched rows,
+/// like an anti-join, even if the table has no NULLs in that column.
 pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
     let Logical::Join(join) = input else { return 0.0 };
     let is_unmatched = |term: &Expr| {
@@ -781,7 +783,7 @@ mod tests {
     }
 
     #[test]
-    fn index_join_lookup_cost_depends_on_known_key_prefix() {
+    fn index_join_lookup_cost_depends_on_which_index_columns_have_values() {
         // Build a lookup on an index with two columns. Join inputs are written as bit masks. The
         // first index column is equated with a column of input `0b01`, and also with a constant if
         // `own` is `Some`. The second is equated with a column of input `0b10`.

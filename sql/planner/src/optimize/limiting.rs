@@ -142,8 +142,9 @@ pub(super) fn plan_set_operation(
     Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
-/// Whether rows that are equal in the WITH TIES keys, `ties`, are also equal in all keys of the
-/// sort below, `sorted`. This can be false if the sort belongs to a subquery and has more keys.
+/// `ties` are the keys of WITH TIES, and `sorted` are the keys of the sort below the limit. Returns
+/// whether rows that are equal in `ties` are also equal in `sorted`. This can be false if the sort
+/// belongs to a subquery and has more keys.
 fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
     sorted
         .iter()

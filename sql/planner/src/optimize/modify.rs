@@ -63,9 +63,9 @@ pub fn plan_statement(
     })
 }
 
-/// Removes the projections that add only unused marker columns. A marker column tells a whole-row
-/// reference whether an outer join found a match. Left in place, the projection would prevent an
-/// index join with the table below it.
+/// Removes the projections that add only unused marker columns. (A marker column records whether an
+/// outer join found a match, which a whole-row reference needs to know.) Such a projection would
+/// otherwise prevent an index join with the table below it.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {

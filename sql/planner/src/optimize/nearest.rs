@@ -16,8 +16,8 @@ use crate::expression::{Expr, SortKey};
 use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// The default of `hnsw.ef_search`. Quorate's vector indexes group rows into lists of nearby
-/// vectors, and at this setting a search reads sqrt(n) of n lists.
+/// The default of `hnsw.ef_search`. A Quorate vector index groups its rows into lists of nearby
+/// vectors. With this default, a search reads sqrt(n) of the index's n lists.
 const DEFAULT_EF_SEARCH: f64 = 40.0;
 /// The default `lists` option of an `ivfflat` index.
 const DEFAULT_LISTS: f64 = 100.0;

@@ -94,8 +94,9 @@ pub fn regex_prefix(pattern: &str) -> Option<String> {
     let is_literal =
         |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
     let mut start: String = rest.chars().take_while(is_literal).collect();
-    // Drop the last character of the prefix if a quantifier follows, which may make it optional.
-    // `(` counts too, because a quantifier may come after a comment `(?#…)`.
+    // If a quantifier follows the prefix, its last character may be optional, so drop that
+    // character. Do the same if `(` follows, because it may start a comment `(?#…)` that is
+    // followed by a quantifier.
     if rest[start.len()..].starts_with(['*', '?', '{', '(']) {
         start.pop();
     }
@@ -154,8 +155,8 @@ mod tests {
         let found = matching(&column(&[("0x", 0.2), ("zz", 0.1)], 100, 0.2), 0.9, &|value| {
             starts(value, "0")
         });
-        // Expect 0.2 for the common value "0x", plus a tenth of the 0.5 of all rows that are
-        // neither common values nor NULL.
+        // Expect 0.2 + 0.05. The common value "0x" contributes 0.2. Half of all rows are neither
+        // common values nor NULL, and a tenth of that half matches.
         assert!((found.expect("every value is text") - 0.25).abs() < 1e-9, "{found:?}");
     }
 

@@ -32,8 +32,8 @@ use crate::plan::{
 };
 use crate::walk;
 
-/// The row count assumed for a WITH query, or for the working table of a recursive query, that has
-/// not been planned yet.
+/// The row count assumed for a WITH query or a recursive query's working table until it has been
+/// planned.
 const UNPLANNED_ROWS: f64 = 100.0;
 
 /// A plan with the ids of its columns and the order of its rows.
@@ -86,8 +86,8 @@ impl Need {
     }
 
     /// Returns the number of input rows that the parent node will read if the input is sorted by
-    /// `order`. Returns `None` if the parent cannot stop early, which is the case unless `order`
-    /// starts with the first key of the parent's preferred order.
+    /// `order`. Returns `None` if the parent cannot stop early. It can stop early only if `order`
+    /// starts with the first key of its preferred order.
     pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
         let first = &self.order[..self.order.len().min(1)];
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
@@ -399,8 +399,8 @@ impl<'a> Planner<'a> {
     /// Builds the scan operator for an access path. The scan outputs the columns that the parent
     /// node needs and the columns that its own filter uses.
     pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
-        // Move conditions with subqueries to a separate filter above the scan. If they stayed in
-        // the scan's own filter, none of that filter could be pushed down to storage.
+        // Move conditions with subqueries to a separate filter above the scan. Leaving them in the
+        // scan's own filter would prevent that whole filter from being pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some();
         let above: Vec<Expr> =
             access.rest.extract_if(.., |term| !stays && walk::has_subplan(term)).collect();

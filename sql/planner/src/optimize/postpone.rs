@@ -1,5 +1,5 @@
-//! Delays computing the columns of views and subqueries in FROM until after the joins and filters
-//! that drop their rows.
+//! Delays computing the columns of views and FROM subqueries, so that joins and filters can drop
+//! rows first.
 //!
 //! For example, the view `SELECT value::int AS n FROM answer` must not raise an error for a row
 //! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
@@ -66,8 +66,9 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
     }
 }
 
-/// Whether the tree starts with projections of which one may raise an error, and the subquery below
-/// them is simple enough (see `is_plain`) for them to be moved.
+/// Whether the tree starts with one or more projections, at least one of which may raise an error.
+/// The subquery below them must also be simple enough (see `is_plain`) that the projections can be
+/// moved.
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
@@ -119,9 +120,10 @@ struct Lift<'a> {
 }
 
 impl Lift<'_> {
-    /// Takes the expressions that can be computed later out of the projections at the top of
-    /// `side`, and adds them to `self.lifted`. Where `conditions` use the column of such an
-    /// expression, the expression is inlined. The columns in `pinned` are not moved.
+    /// Removes expressions that can be computed later from the projections at the top of `side`,
+    /// and adds them to `self.lifted`. If one of `conditions` uses the column of a removed
+    /// expression, the expression is inlined into that condition. The columns in `pinned` are not
+    /// moved.
     fn take(
         &mut self,
         side: &mut Logical,
@@ -140,9 +142,10 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
-                // Do not move an expression up if a condition uses it and it may raise an error for
-                // rows that an EXISTS or IN below it removes. Once inlined into that condition, it
-                // could be evaluated before those rows are removed.
+                // Keep an expression in place if it may raise an error, a condition uses it, and an
+                // EXISTS or IN below it filters the rows. Moving the expression up would inline it
+                // into the condition, where it could be evaluated for rows that the EXISTS or IN
+                // removes.
                 || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
                 // Also do not move an expression up if it has a subquery and a condition uses it.
                 // The subquery would run twice: in the condition, and in the moved projection.

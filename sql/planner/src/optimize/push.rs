@@ -171,8 +171,9 @@ fn has_subplan_over_rows(term: &Expr) -> bool {
         || walk::any(term, &|part| matches!(part, Expr::SubPlan(_)) && uses_any(part))
 }
 
-/// Whether the condition may raise an error for some row of the table, and the table has only plain
-/// column indexes, so that no partial, inverted or expression index could use the condition.
+/// Whether the condition may raise an error for some row of the table, and no special index could
+/// use the condition. The latter holds if the table has only plain column indexes: none that is
+/// partial, inverted or on an expression.
 fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
     let is_plain = |index: &catalog::Index| {
         index.predicate.is_none()

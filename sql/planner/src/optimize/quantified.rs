@@ -1,10 +1,10 @@
 //! Reduces an inequality with `ANY (array)` to a single bound, for index searches and partition
 //! pruning.
 //!
-//! `x < ANY (array)` is TRUE exactly where `x` is below the array's greatest non-NULL element.
-//! Without such an element the bound is NULL, which matches nothing. When the two forms are not
-//! TRUE, one may be FALSE and the other NULL. So the bound only narrows the search, and never
-//! replaces the condition itself.
+//! `x < ANY (array)` is TRUE exactly if `x` is below the array's greatest non-NULL element. If
+//! there is no such element, the bound is NULL, which matches nothing. The comparison with the
+//! bound may be FALSE where the original condition is NULL, or the reverse. So the bound only
+//! narrows the search, and never replaces the condition itself.
 
 use functions::TypeCatalog;
 use functions::type_catalog::element_type;
@@ -32,9 +32,9 @@ pub fn any_as_bound<'e>(
     };
     let &[left, right] = &*function.arguments else { return None };
     let element = element_type(types, type_of(array).oid);
-    // The bound is valid only if the operator orders the array's elements as their own type does.
-    // An operator that converts `timestamp` elements to `timestamptz` does not, around a daylight
-    // saving gap.
+    // The bound is valid only if the operator orders the array's elements in the same way as the
+    // element type does. This fails around a daylight saving gap if the operator converts
+    // `timestamp` elements to `timestamptz`.
     if Family::of(element) != Family::of(right)
         || (left, right) == (oid::TIMESTAMPTZ, oid::TIMESTAMP)
     {

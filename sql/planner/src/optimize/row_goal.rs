@@ -17,8 +17,8 @@ use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
 use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
 use crate::walk;
 
-/// The most rows that a cursor's plan is optimized to return quickly. A client waits only for the
-/// first rows, however many follow.
+/// A cursor's plan is optimized to return its first rows quickly, up to this many. The client waits
+/// only for these first rows, no matter how many follow.
 const CURSOR_ROWS_MAX: f64 = 1_000.0;
 
 pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64> {
@@ -27,9 +27,8 @@ pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64>
     (fraction < 1.0).then(|| (size(planner, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
 }
 
-/// Converts a row goal (the number of rows that the parent will read) from the output of a grouping
-/// node to its input. Returns the number of input rows needed to produce `goal` groups of these
-/// keys.
+/// Returns how many input rows a grouping node must read to produce `goal` groups of these keys.
+/// `goal` is the row goal: the number of rows that the parent node will read.
 pub(super) fn goal_before_grouping<'e>(
     planner: &Planner<'_>,
     goal: Option<f64>,
@@ -187,10 +186,10 @@ fn first_rows_of_union(
     streams.then_some(total)
 }
 
-/// Drops an access path if another path searches the same index by more conditions. Under a LIMIT,
-/// the cost model could otherwise prefer the wider scan, because it assumes that matching rows are
-/// evenly spread. But the rows that match a condition on the index key are adjacent, and may be at
-/// the far end of the scan.
+/// Drops an access path if another path searches the same index with more conditions. Under a
+/// LIMIT, the cost model could otherwise prefer the wider scan, because it assumes that matching
+/// rows are evenly spread. That assumption is wrong for a condition on the index key: its matching
+/// rows are adjacent, and may be at the far end of the scan.
 pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     let primary = table.relation.indexes.iter().position(|index| index.primary);
     let is_narrower = |one: &Access, other: &Access| {

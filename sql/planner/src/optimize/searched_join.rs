@@ -1,5 +1,6 @@
-//! Plans joins that search a table once for each row of the other side, when the join conditions
-//! are not equalities: an OR over several indexes, a range, or an operator of an inverted index.
+//! Plans joins that search a table once for each row of the other side. This module handles join
+//! conditions other than equalities: an OR over several indexes, a range, or an operator of an
+//! inverted index.
 
 use super::access::access_paths;
 use super::join_keys::{ParameterizedSide, RESTART_COST};
@@ -37,8 +38,8 @@ fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> us
     term
 }
 
-/// The cost of one index search of the table by these conditions. Returns `None` if no index can
-/// use any of them.
+/// The cost of one index search that uses these conditions on the table. Returns `None` if no index
+/// can use any of them.
 pub(super) fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Option<f64> {
     if terms.is_empty() || table.relation.is_virtual() {
         return None;

@@ -19,8 +19,8 @@ pub const BETWEEN: f64 = 0.005;
 pub const LIKE: f64 = 0.05;
 pub const CONTAINS: f64 = 0.005;
 pub const MATCHES: f64 = 0.01;
-/// If the statistics show no rows in a range, the planner assumes that it holds the fraction
-/// `LEAST_SHARE` of the table's rows, but at most `LEAST_ROWS` rows.
+/// The estimate for a range that is empty according to the statistics. The planner assumes that the
+/// range holds the fraction `LEAST_SHARE` of the table's rows, but at most `LEAST_ROWS` rows.
 const LEAST_SHARE: f64 = 0.0001;
 const LEAST_ROWS: f64 = 10.0;
 /// A column is assumed to be filled from a sequence if the correlation between its values and the
@@ -176,9 +176,8 @@ impl Estimator<'_> {
         })
     }
 
-    /// For a column that comes from a table, returns which occurrence of the table in the statement
-    /// it belongs to, and its attribute number. An occurrence is identified by the id of its first
-    /// column.
+    /// If the column comes from a table, returns the occurrence of that table in the statement, and
+    /// the column's attribute number. An occurrence is identified by the id of its first column.
     pub fn instance(&self, id: ColumnId) -> Option<(ColumnId, AttributeNumber)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0 && facts.attribute > 0)?;
         // The columns of a table reference have consecutive ids.
@@ -633,13 +632,13 @@ mod tests {
     fn selectivity_of_equality_with_a_parameter_is_the_average_frequency() {
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
         let four = [1, 2, 3, 4].map(|value| (Datum::Int4(value), 0.2)).to_vec();
-        // In this case, every value of the column is in the list of most common values.
+        // Test a column whose values are all in the list of most common values.
         let whole = column(4.0, four);
         near(equal_fraction(&whole, 4.0, None), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(3))), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(9))), 0.0);
-        // In this case, the statistics list one most common value, and the column's many other
-        // values are not listed.
+        // Test a column that has one most common value, and many other values that the statistics
+        // do not list.
         let mixed = column(-0.5, vec![(Datum::Int4(1), 0.3)]);
         near(equal_fraction(&mixed, 500.0, None), 0.8 / 500.0);
         near(equal_fraction(&mixed, 500.0, Some(&Datum::Int4(9))), 0.5 / 499.0);

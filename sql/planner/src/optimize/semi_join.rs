@@ -1,5 +1,5 @@
-//! Plans `key IN (SELECT …)` with a small subquery as index lookups of the subquery's distinct
-//! values, instead of a scan of the outer table.
+//! Plans `key IN (SELECT …)` when the subquery is small. Instead of scanning the outer table, the
+//! plan looks up each distinct value of the subquery in an index of that table.
 
 use types::SqlResult;
 
@@ -78,8 +78,9 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     }
 }
 
-/// The cost of a semi-join if the parent node reads only its first rows. The plan assumed reads the
-/// left table in the wanted order, and looks up each row's match in the subquery's table.
+/// The cost of a semi-join if the parent node reads only its first rows. The estimate assumes a
+/// plan that reads the left table in the wanted order and looks up each row's match in the
+/// subquery's table.
 fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;

@@ -129,9 +129,9 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
-    // Whether the subquery's conditions on the outer row must be applied before its other
-    // conditions, so that the others raise no error for a row that does not match the outer row.
-    // This is required for IN, and for an EXISTS with LIMIT or DISTINCT.
+    // Whether the conditions that link the subquery to the outer row must be applied first. That
+    // order keeps the subquery's other conditions from raising an error for a row that does not
+    // match the outer row. It is required for IN, and for an EXISTS with LIMIT or DISTINCT.
     let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
@@ -202,9 +202,9 @@ fn correlated_in(
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
-    // Move the comparisons that may raise an error to `fallible`, except those that can fail only
-    // by integer overflow. The exceptions stay usable as hash keys; without them, the join would be
-    // quadratic in the number of rows that match the same outer values.
+    // Move the comparisons that may raise an error to `fallible`. Make an exception for comparisons
+    // that can fail only by integer overflow, so that they stay usable as hash keys. Without these
+    // keys, the join would be quadratic in the number of rows that match the same outer values.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
         tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
@@ -228,8 +228,8 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
             if is_variable(left) && is_variable(right))
 }
 
-/// Whether computing all rows of a subquery, as a join does, could raise an error that computing
-/// only the matches of one outer row would not.
+/// Whether turning the subquery into a join could raise a new error. A join computes all rows of
+/// the subquery, not only those that match one outer row.
 pub fn may_fail_within(node: &mut Logical) -> bool {
     match node {
         // A table scan adds no risk of errors. Predicate pushdown has not run yet, so its filter
@@ -286,9 +286,9 @@ pub fn is_plain(node: &Logical) -> bool {
     }
 }
 
-/// Rewrites a subquery's tree to refer directly to the outer columns, instead of to the execution
-/// parameters through which `plan` passes them. In a nested subquery, only the list of values
-/// passed to it is rewritten; its own tree keeps reading its own parameters.
+/// Replaces the execution parameters in a subquery's tree with the outer columns that `plan` passes
+/// through them. A nested subquery keeps its own parameters: only the list of values passed to it
+/// is rewritten.
 pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     node.expressions_mut(&mut |expr| {
         walk::replace(expr, &mut |part| match part {
@@ -337,8 +337,8 @@ pub fn uses_outer(node: &mut Logical, is_outer: &dyn Fn(ColumnId) -> bool) -> bo
     used.into_iter().any(is_outer)
 }
 
-/// Rewrites the semi-join for `ctid IN (SELECT … LIMIT n)` so that it looks up the rows that the
-/// subquery names, instead of scanning the table. Returns any other join unchanged.
+/// Rewrites the semi-join for `ctid IN (SELECT … LIMIT n)` to look up each `ctid` that the subquery
+/// returns, instead of scanning the table. Returns any other join unchanged.
 fn by_row_keys(join: Join) -> Logical {
     if let (JoinKind::Semi, Logical::Table(table), Logical::Limit(_), [term]) =
         (join.kind, &join.left, &join.right, join.on.as_slice())

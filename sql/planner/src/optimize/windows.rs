@@ -137,13 +137,13 @@ fn run_condition<'e>(term: &'e Expr, calls: &[(ColumnId, WindowCall)]) -> Option
     )
 }
 
-/// If a condition bounds a window function, as `rank() <= n` does, and the window has no PARTITION
-/// BY, adds a limit so that the window stops early. The conditions must still be applied to the
-/// rows within that limit.
+/// Adds a limit that stops the window early. This is done if a condition bounds a window function,
+/// as `rank() <= n` does, and the window has no PARTITION BY. The conditions must still be applied
+/// to the rows within that limit.
 pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     let Logical::Window { partition, calls, .. } = &window else { return window };
-    // Do not stop the window early if it has partitions, or if a condition is volatile and so must
-    // be evaluated for every row.
+    // Do not stop the window computation early if the window has partitions. Do not stop it either
+    // if a condition is volatile, because such a condition must be evaluated for every row.
     if !partition.is_empty() || conditions.iter().any(walk::is_volatile) {
         return window;
     }
@@ -153,9 +153,9 @@ pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     else {
         return window;
     };
-    // `rank <= n` becomes `LIMIT n WITH TIES`, where ties are decided by `GREATEST(rank, n)`. The
-    // first n rows have a rank of at most n, so that expression is n for them. A later row ties
-    // with them exactly if its rank is at most n too.
+    // Rewrite `rank <= n` as `LIMIT n WITH TIES`, with `GREATEST(rank, n)` as the key that decides
+    // ties. The first n rows have a rank of at most n, so their key is n. A later row has the same
+    // key exactly if its rank is also at most n.
     let with_ties = (growth == Growth::EachPeerGroup)
         .then(|| vec![ascending(greatest(column.clone(), bound.clone()))]);
     Logical::Limit(Box::new(Limit { input: window, limit: Some(bound), offset: None, with_ties }))

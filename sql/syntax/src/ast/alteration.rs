@@ -430,7 +430,7 @@ pub struct Grant {
     pub object_type: ObjectType,
     pub target: GrantTarget,
     pub grantees: Vec<RoleName>,
-    /// WITH GRANT OPTION, or GRANT OPTION FOR.
+    /// True for `GRANT ... WITH GRANT OPTION` and for `REVOKE GRANT OPTION FOR ...`.
     pub grant_option: bool,
     pub granted_by: Option<RoleName>,
     pub behavior: DropBehavior,

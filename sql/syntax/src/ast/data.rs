@@ -142,8 +142,8 @@ pub struct Copy {
     pub source: CopySource,
     pub direction: CopyDirection,
     pub target: CopyTarget,
-    /// The legacy syntax is converted to the option names of the parenthesized one: `format`,
-    /// `delimiter`, `null`, `header`, ...
+    /// The options of COPY, such as `format`, `delimiter`, `null` and `header`. Options written in
+    /// the legacy syntax are stored under the names of the parenthesized syntax.
     pub options: Vec<OptionItem>,
     pub filter: Option<Expr>,
     pub location: Location,

@@ -1,6 +1,6 @@
-//! Expressions. [`Expr`] is small: large nodes are boxed. `AND` and `OR` chains are flat vectors,
-//! so 100,000 terms are one level deep; other left-deep chains are bounded by the parser, and
-//! the clone of an operator chain walks its left spine in a loop.
+//! Syntax nodes for expressions. [`Expr`] is kept small by boxing large nodes. A chain of `AND` or
+//! `OR` is a flat vector, so even 100,000 terms are only one level deep. The parser limits the
+//! length of other left-deep chains. An operator chain is cloned in a loop instead of recursively.
 
 use super::{Location, ObjectName, OrderBy, Query, TypeName};
 
@@ -36,7 +36,7 @@ pub enum Expr {
     Quantified(Box<QuantifiedExpr>),
     /// `EXISTS`, scalar, `ARRAY(query)`, `IN (query)`, `op ANY (query)`.
     Subquery(Box<SubqueryExpr>),
-    /// `ARRAY[...]`; inner `[...]` of a multi-dimensional one are `Array` too.
+    /// `ARRAY[...]`. In a multidimensional array, each inner `[...]` is also an `Array` node.
     Array {
         elements: Vec<Expr>,
         location: Location,
@@ -83,7 +83,7 @@ pub enum Expr {
     /// An XML construct such as `XMLELEMENT` or `XMLFOREST`. It is parsed only so that a precise
     /// error can be reported for it.
     Xml(Box<XmlExpr>),
-    /// `JSON_VALUE`, `JSON_OBJECT(k: v)`, ... of the SQL standard.
+    /// A JSON expression of the SQL standard, such as `JSON_VALUE` or `JSON_OBJECT(k: v)`.
     Json(Box<JsonExpr>),
     /// `DEFAULT`, valid only as an inserted or assigned value.
     Default {
@@ -111,14 +111,14 @@ pub struct Literal {
     pub location: Location,
 }
 
-/// The value of a constant, still text where its type is not yet known.
+/// The value of a constant. It is kept as text if its type is not known yet.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LiteralValue {
     /// An integer that fits `int4`. As in PostgreSQL's grammar, a unary minus is folded into the
     /// constant.
     Integer(i32),
-    /// Any other number, decimal digits as written without `_`: too large for `int4`, or with a
-    /// fraction or exponent. May begin with `-`.
+    /// A number that is too large for `int4`, or that has a fraction or an exponent. The string
+    /// holds its decimal digits as written, without `_` separators, and may begin with `-`.
     Numeric(String),
     String(String),
     /// A bit string such as `B'0101'`. The string holds only the digits.
@@ -293,7 +293,7 @@ pub enum SubqueryKind {
         expr: Expr,
         negated: bool,
     },
-    /// `left op ANY (query)`; SOME is ANY.
+    /// `left op ANY (query)`. The keyword SOME is parsed as ANY.
     Quantified {
         left: Expr,
         schema: Vec<String>,
@@ -344,7 +344,8 @@ pub struct FunctionCall {
     pub distinct: bool,
     /// The last argument is `VARIADIC`.
     pub variadic: bool,
-    /// `agg(x ORDER BY y)`, or the `WITHIN GROUP` ordering.
+    /// The ORDER BY of an aggregate call, written either as `agg(x ORDER BY y)` or in `WITHIN
+    /// GROUP`.
     pub order_by: Vec<OrderBy>,
     pub within_group: bool,
     pub filter: Option<Expr>,
@@ -470,7 +471,7 @@ pub struct XmlExpr {
     /// `XMLATTRIBUTES(...)`, or the fields of `XMLFOREST`.
     pub attributes: Vec<SelectItem>,
     pub arguments: Vec<Expr>,
-    /// `DOCUMENT` or `CONTENT`, and other trailing keywords, lower case.
+    /// Trailing keywords such as `DOCUMENT` or `CONTENT`, in lower case.
     pub modifiers: Vec<String>,
     pub type_name: Option<TypeName>,
     pub location: Location,

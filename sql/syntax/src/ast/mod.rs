@@ -1,7 +1,7 @@
-//! The syntax tree, modelled on PostgreSQL's raw parse tree. Names are unresolved. Syntax that
-//! PostgreSQL's grammar desugars is desugared here too (`x BETWEEN a AND b` stays, `EXTRACT(f FROM
-//! x)` becomes a call). Every node that an error can point at has a `location`, a 0-based byte
-//! offset into the text.
+//! The syntax tree, modelled on PostgreSQL's raw parse tree. Names are unresolved. This parser
+//! desugars the same syntax as PostgreSQL's grammar does: for example, `EXTRACT(f FROM x)` becomes
+//! a call, while `x BETWEEN a AND b` is kept. Every node that an error can point at has a
+//! `location`, a 0-based byte offset into the text.
 //!
 //! Strings are owned and identifiers are already folded and truncated as PostgreSQL does.
 

@@ -211,7 +211,7 @@ pub struct CommonTable {
     /// `Some(true)` for MATERIALIZED, `Some(false)` for NOT MATERIALIZED, and `None` if neither was
     /// written.
     pub materialized: Option<bool>,
-    /// A query, or INSERT, UPDATE, DELETE, MERGE with RETURNING.
+    /// The body of the WITH query: a query, or an INSERT, UPDATE, DELETE or MERGE with RETURNING.
     pub statement: Box<Statement>,
     pub search: Option<SearchClause>,
     pub cycle: Option<CycleClause>,
@@ -249,7 +249,7 @@ pub enum FromItem {
 #[derive(Debug, Clone, PartialEq)]
 pub struct RelationName {
     pub name: ObjectName,
-    /// `ONLY t`: without inheritance children.
+    /// Whether the relation was written as `ONLY t`, which excludes its inheritance children.
     pub only: bool,
 }
 

@@ -55,7 +55,7 @@ pub enum IsolationLevel {
     Serializable,
 }
 
-/// `SET`, `RESET` and their forms inside other statements.
+/// A `SET` or `RESET`, either as a statement of its own or as a clause of another statement.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SetVariable {
     pub scope: SetScope,
@@ -211,7 +211,8 @@ pub struct Vacuum {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reindex {
     pub options: Vec<OptionItem>,
-    /// Index, Table, Schema or Database. `REINDEX SYSTEM` is Database with `system` set.
+    /// The kind of object to reindex: `Index`, `Table`, `Schema` or `Database`. `REINDEX SYSTEM` is
+    /// represented as `Database` with `system` set.
     pub object_type: ObjectType,
     pub system: bool,
     pub concurrently: bool,

@@ -1,5 +1,5 @@
-//! Prints expressions as SQL. Compound operands get parentheses, except along the left side of a
-//! chain of operators of equal precedence, where the parentheses could nest thousands deep.
+//! Prints expressions as SQL. Compound operands get parentheses. The exception is the left side of
+//! a chain of operators with equal precedence, because parentheses there could nest thousands deep.
 
 use super::{Printer, quote_literal};
 use crate::ast::*;
@@ -608,8 +608,8 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            // If modifiers follow, put the argument in parentheses. Otherwise, in an argument that
-            // ends with IS JSON, the constructor's WITH UNIQUE would be parsed as part of that
+            // If modifiers follow, put the argument in parentheses. Otherwise, if the argument ends
+            // with IS JSON, the constructor's WITH UNIQUE would be parsed as part of the IS JSON
             // test.
             if json.modifiers.is_empty() {
                 printer.expression(&argument.value);

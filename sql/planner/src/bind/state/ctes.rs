@@ -61,8 +61,8 @@ impl CteScope {
         self.visible.extend(suspended.0);
     }
 
-    /// Records the names of the WITH queries that follow the one being bound in its clause, so that
-    /// a forward reference to them can be recognized.
+    /// Records the names of the WITH queries that come after the current one in the same WITH
+    /// clause, so that a forward reference to them can be recognized.
     pub fn push_later(&mut self, members: &[ast::CommonTable]) {
         self.later.extend(members.iter().map(|member| member.name.clone()));
     }

@@ -5,12 +5,12 @@ use syntax::ast::{SetOperation, SetOperator};
 
 #[derive(Clone, Copy, Default)]
 pub struct Enclosing {
-    /// The number of enclosing outer joins that have the current position on their nullable side.
+    /// The number of outer joins whose nullable side contains the syntax that is being bound.
     nullable_sides: usize,
     /// The number of enclosing INTERSECT ALL operations.
     intersect_arms: usize,
-    /// The number of enclosing EXCEPT operations that have the current position in their right
-    /// operand or, for EXCEPT ALL, in either operand.
+    /// The number of EXCEPT operations whose right operand contains the syntax that is being bound.
+    /// For EXCEPT ALL, the left operand counts too.
     except_arms: usize,
 }
 

@@ -39,8 +39,9 @@ impl PolicyExpansion {
         self.stack.iter().any(|(expanding, _)| *expanding == table)
     }
 
-    /// Whether the column belongs to the row tested by the innermost row-level security policy
-    /// being bound. Reading such a column needs no SELECT privilege.
+    /// Whether the column belongs to the row that the current row-level security policy tests. If
+    /// policies are nested, the innermost one counts. Reading such a column needs no SELECT
+    /// privilege.
     pub fn is_tested_column(&self, column: ColumnId) -> bool {
         self.stack.last().is_some_and(|(_, row)| row.contains(&column))
     }

@@ -13,9 +13,9 @@ pub struct Scopes {
     probe: Option<AggregateProbe>,
 }
 
-/// The state of a trial binding of an aggregate's arguments. The trial finds out whose columns the
-/// arguments use, which determines whether the aggregate belongs to the current query or to an
-/// outer one.
+/// The state of a trial binding of an aggregate's arguments. The trial finds out which query's
+/// columns the arguments use. That determines whether the aggregate belongs to the current query or
+/// to an outer one.
 struct AggregateProbe {
     /// The query level that contains the aggregate call.
     level: usize,
@@ -27,9 +27,9 @@ struct AggregateProbe {
 /// The query levels that [`Scopes::suspend`] temporarily took out of scope.
 pub struct SuspendedLevels(Vec<Level>);
 
-/// The lengths of one query level's lists (of column references, aggregate calls and so on) at some
-/// point during binding. Truncating the lists to these lengths undoes the binding done since that
-/// point.
+/// A snapshot of the lengths of one query level's lists, such as its column references and its
+/// aggregate calls. Truncating the lists to these lengths undoes whatever was bound after the
+/// snapshot.
 pub struct LevelCheckpoint {
     references: usize,
     sets: usize,

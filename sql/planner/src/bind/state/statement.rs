@@ -28,8 +28,8 @@ impl StatementContext {
         self.fills_materialized_view
     }
 
-    /// Whether the statement is CALL. CALL is bound as a query with the procedure in FROM, where a
-    /// procedure is otherwise an error.
+    /// Whether the statement is CALL. A CALL is bound as a query that has the procedure in its FROM
+    /// clause. In any other statement, a procedure in FROM is an error.
     pub fn is_call(&self) -> bool {
         self.is_call
     }

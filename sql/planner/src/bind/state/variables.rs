@@ -14,7 +14,7 @@ pub struct Variable {
     /// The variable may be referenced without a qualifier.
     pub bare: bool,
     pub name: String,
-    /// The 0-based parameter that holds the value.
+    /// The 0-based number of the statement parameter that holds the variable's value.
     pub parameter: usize,
     pub ty: SqlType,
     /// If set, a name that matches both this variable and a column is an ambiguity error, as in
@@ -56,7 +56,8 @@ impl<'a> Variables<'a> {
         Some((Expr::Parameter { number: found.parameter, ty: found.ty }, found.conflicts))
     }
 
-    /// The meaning of VALUE, while a domain's constraint is bound.
+    /// The expression that the keyword VALUE stands for. It is set only while a domain's constraint
+    /// is being bound.
     pub fn domain_value(&self) -> Option<&Expr> {
         self.domain_value.as_deref()
     }
@@ -67,7 +68,8 @@ impl<'a> Variables<'a> {
         std::mem::replace(&mut self.domain_value, value.map(Box::new)).map(|previous| *previous)
     }
 
-    /// The column that MERGE_ACTION() reads, while the RETURNING list of MERGE is bound.
+    /// The column that MERGE_ACTION() reads. It is set only while the binder is in the RETURNING
+    /// list of MERGE.
     pub fn merge_action(&self) -> Option<ColumnId> {
         self.merge_action
     }

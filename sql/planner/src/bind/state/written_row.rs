@@ -1,5 +1,5 @@
-//! Tracks whether a data-modifying statement reads its target, which makes SELECT privileges and
-//! policies apply.
+//! Tracks whether a data-modifying statement reads its target table. If it does, the table's SELECT
+//! privileges and SELECT policies apply.
 
 use std::ops::Range;
 

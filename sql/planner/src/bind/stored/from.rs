@@ -26,13 +26,13 @@ pub(super) struct BuiltItem {
     range: usize,
     /// For each column of a join, the columns that it comes from.
     inputs: Vec<Vec<ColumnNote>>,
-    /// Maps the position of a USING column to the column of a join input, if the USING column's
-    /// value is simply that input column.
+    /// For each USING column whose value is simply a column of one join input, maps the USING
+    /// column's position to that input column.
     substitutes: HashMap<usize, ColumnNote>,
     /// For a function in FROM: the composite type that it returns.
     composite: Oid,
-    /// For a function in FROM: which field of the function's composite result each column is, if
-    /// any, in the form of [`RangeColumn::field`].
+    /// For a function in FROM: maps each column to the field of the function's composite result
+    /// that it represents, if any. The entries have the form of [`RangeColumn::field`].
     fields: Vec<Option<(usize, usize)>>,
 }
 

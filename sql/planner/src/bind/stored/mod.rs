@@ -51,12 +51,12 @@ pub(super) use notes::Notes;
 pub enum Input {
     /// The user's statement.
     Statement,
-    /// The SQL text of an existing definition that the catalog stores as text, not in bound form.
-    /// Constants that depend on session settings stay as written, instead of being evaluated.
+    /// The SQL text of an existing definition that the catalog keeps as text rather than in bound
+    /// form. Constants that depend on session settings are not evaluated, and stay as written.
     Stored,
-    /// The SQL text of an existing definition that is being converted to the bound form in which
-    /// the catalog stores definitions. Unlike with `Stored`, constants that depend on session
-    /// settings are evaluated under the current settings.
+    /// The SQL text of an existing definition that is being converted to the catalog's bound form.
+    /// In contrast to `Stored`, constants that depend on session settings are evaluated under the
+    /// current settings.
     Migration,
 }
 
@@ -76,7 +76,8 @@ pub struct Context<'a> {
 #[derive(Clone)]
 pub struct BoundDefinition {
     pub tree: Tree,
-    /// The output columns of the definition's last query or, for an expression, its single value.
+    /// For a definition that consists of queries, the output columns of the last query. For an
+    /// expression, its single value.
     pub outputs: Vec<(String, SqlType)>,
     pub properties: Properties,
 }
@@ -91,8 +92,8 @@ pub struct Properties {
     /// Whether the definition has a constant whose value depends on DateStyle, IntervalStyle or
     /// TimeZone.
     pub has_ambiguous_constant: bool,
-    /// Whether the definition has a construct that is not strict, that is, one that may return a
-    /// non-NULL value for a NULL argument.
+    /// Whether the definition has a non-strict construct: one that may return a non-NULL value for
+    /// a NULL argument.
     pub is_lax: bool,
     pub has_subqueries: bool,
     /// Whether the select list of the outermost query calls an aggregate, window or set-returning
@@ -107,8 +108,8 @@ pub struct Properties {
     /// The columns that the definition reads from a trigger's NEW row. A `None` entry stands for
     /// the whole row.
     pub new_columns: Vec<Option<String>>,
-    /// Whether the expression's value cannot be cast, by an assignment cast, to the type that it
-    /// must have, such as the column's type for a default.
+    /// Whether the expression lacks an assignment cast to the type that it must have. For a column
+    /// default, for example, that is the column's type.
     pub is_unassignable: bool,
 }
 
@@ -139,9 +140,9 @@ struct Builder<'a> {
     ranges: Vec<Range>,
     /// The FROM items built so far, keyed by the number of their syntax node.
     items: HashMap<u32, from::BuiltItem>,
-    /// For every column that the definition has referred to so far, the position of the column's
-    /// FROM item in `ranges`. `None` stands for a column of the table that the definition belongs
-    /// to.
+    /// One entry for each column that the definition has referred to so far. The entry is the
+    /// position in `ranges` of the column's FROM item, or `None` for a column of the table that the
+    /// definition belongs to.
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,
@@ -217,8 +218,8 @@ impl<'a> Context<'a> {
         self.statements(&statements).map_err(without_location)
     }
 
-    /// Repairs a column default stored by the first release. That release wrongly stored a literal
-    /// such as `'abc'`, for a `char(3)` or `bit(3)` column, with a cast to length 1.
+    /// Repairs a column default stored by the first release. For a `char(3)` or `bit(3)` column,
+    /// that release wrongly added a cast to length 1 to a literal default such as `'abc'`.
     fn repaired(self, mut expr: ast::Expr) -> ast::Expr {
         if matches!(self.usage, Usage::Default(_))
             && let ast::Expr::TypeCast(cast) = &mut expr

@@ -111,8 +111,8 @@ impl Notes {
         self.stars.get(&number).map(Vec::as_slice)
     }
 
-    /// The primary key constraints that allow the query to use columns that are not in its GROUP
-    /// BY, by functional dependency.
+    /// The primary key constraints that the query depends on. Because the query groups by these
+    /// keys, it may use their tables' other columns without grouping by them.
     pub(super) fn constraints(&self) -> &[Oid] {
         &self.constraints
     }
@@ -226,9 +226,9 @@ pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement
     });
 }
 
-/// Records that the columns in scope of the target table of an INSERT, UPDATE or DELETE come from
-/// that table. The target needs this separate step because it is not a FROM item, and is added to
-/// the scope again for each clause.
+/// Records that the target table of an INSERT, UPDATE or DELETE is the source of its columns in
+/// scope. The target needs this separate step because it is not a FROM item, and is added to the
+/// scope again for each clause.
 fn note_targets(binder: &mut Binder<'_>) {
     let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
         return;

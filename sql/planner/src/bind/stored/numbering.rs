@@ -72,8 +72,9 @@ macro_rules! own_location {
     };
 }
 
-/// The key under which the binder records how it resolved an expression: the number of the base
-/// expression's syntax node, and how many field selections and subscripts are applied to that base.
+/// Identifies an expression in the binder's record of how it resolved each expression. The first
+/// field is the number of the base expression's syntax node. The second counts the field selections
+/// and subscripts that are applied to that base.
 pub(super) type Key = (u32, usize);
 
 pub(super) fn key(mut expr: &Expr) -> Option<Key> {

@@ -61,8 +61,8 @@ pub(super) fn resolve_operator(
         }
         found => found?,
     };
-    // These functions concatenate text with a value of another type by casting that value to text.
-    // They depend on the session exactly if that cast does.
+    // These functions concatenate text with a value of another type, which they cast to text. Their
+    // result depends on session settings only if that cast's result does.
     if matches!(&*function.name, "textanycat" | "anytextcat") {
         let operands = [found.left, found.right];
         builder.properties.reads_session |=
