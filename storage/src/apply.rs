@@ -205,9 +205,9 @@ impl<'a> BatchBuilder<'a> {
         if self.newest.any_changed(|key, at| at == tau && key.starts_with(&deletion.start)) {
             deletion.note_write();
         }
-        // Finish the garbage collection record of the preceding writes first. The old versions of
-        // the deleted rows are then collected before the rows under the range tombstone are
-        // removed.
+        // Finish the pending garbage collection record first. This ensures that garbage collection
+        // removes the old versions from earlier writes before it removes the rows under this range
+        // tombstone.
         self.close_garbage();
         deletion.store(&mut self.batch);
         Arc::make_mut(self.deletions.get_or_insert_default()).insert(Arc::new(deletion));
@@ -325,8 +325,8 @@ impl<'a> BatchBuilder<'a> {
     }
 }
 
-/// Whether the batch writes a key's `History` versions before it writes that key in `Latest`, for
-/// every key.
+/// Whether the batch has the required write order: for every key, the writes to `History` come
+/// before the write to `Latest`.
 fn is_history_first(batch: &WriteBatch) -> bool {
     let mut replaced = std::collections::BTreeSet::new();
     let history = batch.writes().enumerate().filter(|(_, write)| write.space == Space::History);

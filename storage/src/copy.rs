@@ -29,8 +29,8 @@ const PAIR_HEADER_BYTES: usize = 9;
 /// unique on that node.
 pub type Label = (u64, u64);
 
-/// The progress of the node that receives a copy of storage: the key space and the key of the last
-/// pair that it has stored.
+/// How far a node has got in receiving a copy of storage. It names the last key that the node has
+/// stored, and that key's space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub label: Label,
@@ -39,9 +39,9 @@ pub struct Position {
 }
 
 impl Position {
-    /// Reads from `engine` how much of an unfinished incoming storage snapshot has been stored.
-    /// Returns `None` if there is no such snapshot, or if it was sent without a `Label` and so
-    /// cannot be resumed.
+    /// Reads from `engine` how far this node got in receiving a storage snapshot. Returns `None` if
+    /// no transfer is unfinished. Also returns `None` if the snapshot was sent without a `Label`,
+    /// because such a transfer cannot be resumed.
     pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
         let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
         Ok(stored.and_then(|bytes| {
@@ -120,9 +120,8 @@ fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<()
 }
 
 impl CopyOut {
-    /// Returns a copy of the same storage snapshot that starts from the beginning and can be
-    /// resumed after an interruption. `label` identifies it. `self` must not have produced a chunk
-    /// yet.
+    /// Returns a resumable version of this copy, identified by `label`. It sends the same storage
+    /// snapshot from the beginning. `self` must not have produced a chunk yet.
     pub fn labelled(&self, label: Label) -> CopyOut {
         self.resumed(Position { label, space: 0, key: Vec::new() })
     }

@@ -246,8 +246,8 @@ impl Cursor {
         Ok(if is_kept && self.snapshot.is_below_horizon() { Next::Gap(None) } else { next })
     }
 
-    /// Finishes the current source of rows (a cached span or an engine stream), and removes the
-    /// keys that it covered from the range that remains to be scanned.
+    /// Finishes the current source of rows, which is a cached span or an engine stream. The
+    /// remaining key range of the scan then no longer includes that source's keys.
     fn end_source(&mut self) {
         let after = match std::mem::replace(&mut self.source, Source::Unknown) {
             Source::Unknown => return,
@@ -425,8 +425,9 @@ impl Cursor {
             progress.read_bytes += (key.len() + stored.len()) as u64;
             self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
             // Choose how to find an older version of a row. The cached rows may be newer than the
-            // scan's engine view. That view may then still contain a row that a range tombstone has
-            // deleted, so the lookup must check range tombstones.
+            // scan's engine view. In that case the view may still contain a row that a range
+            // tombstone has since deleted. So if there are range tombstones, the lookup must check
+            // them.
             let find_older = |view: &dyn KvView, key: &[u8], tau| match snapshot.deletions() {
                 Some(deletions) => as_of_under(deletions, view, key, tau),
                 None if span.sequence() <= snapshot.sequence() => superseded(view, key, tau),
@@ -508,9 +509,10 @@ impl Cursor {
     }
 }
 
-/// Finds the version of a row that the snapshot sees. If there is one and it passes the filter,
-/// passes it to the visitor. `find_older` looks up an older version when `stored` is too new: it is
-/// [`as_of`], or [`superseded`] if the snapshot's view is at least as new as `stored`.
+/// Passes a row to the visitor, if the snapshot sees a version of the row and that version passes
+/// the filter. `stored` is the row's newest version. If it is too new for the snapshot,
+/// `find_older` looks up an older one. `find_older` is normally [`as_of`]. It can be [`superseded`]
+/// if the snapshot's view is at least as new as `stored`.
 fn visit_row(
     snapshot: &ScanSnapshot,
     find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,

@@ -34,8 +34,8 @@ pub struct RangeDeletion {
     pub start: Bytes,
     pub end: Bytes,
     pub tau: Timestamp,
-    /// Whether the range may contain versions that are newer than this tombstone, and so must
-    /// survive when the deleted rows are purged. The lock is held while the purge drops files.
+    /// Whether the range may contain row versions that are newer than this tombstone. Such versions
+    /// must survive when the deleted rows are purged. The lock is held while the purge drops files.
     has_later_writes: Mutex<bool>,
     /// A copy of `has_later_writes` that readers can check without the lock.
     is_mixed: AtomicBool,
@@ -83,9 +83,10 @@ impl RangeDeletion {
         }
     }
 
-    /// Runs one step of removing the rows under this range tombstone: adds removals for the next
-    /// row versions, starting at key `from`, to `batch`. Returns the key to resume at and the bytes
-    /// scanned. At the end of the range, the batch also removes the range tombstone.
+    /// Runs one step of removing the rows under this range tombstone. The step scans row versions
+    /// from the key `from` on, and adds their removal to `batch`. Returns the key to resume at and
+    /// the number of bytes scanned. At the end of the range, the batch also removes the range
+    /// tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
@@ -100,11 +101,11 @@ impl RangeDeletion {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
-            // Remove the entries that are older than the range tombstone. If the range has been
-            // written since (`is_mixed`), keep the single-key tombstones, however. A write may have
-            // created such a tombstone to record an earlier range deletion of its key. That
-            // tombstone must hide the key's older versions in `History` until garbage collection
-            // removes it together with them.
+            // Remove the entries that are older than the range tombstone, with one exception. If
+            // the range has been written since its deletion (`is_mixed`), single-key tombstones
+            // stay. Such a tombstone may stand for an earlier range deletion of its key. It has to
+            // hide the key's older versions in `History` until garbage collection removes both the
+            // tombstone and those versions.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
                 batch.remove(Space::Latest, key);

@@ -61,9 +61,9 @@ use rows::Rows;
 
 /// The number of counters for cache misses. Each table index is hashed to one of them.
 const COUNTERS: usize = 256;
-/// Limits how far writes can delay the caching of an index. Each invalidation of cached rows lowers
-/// the index's count of cache misses by `misses_per_drop`, but only until the count reaches
-/// `-DROPS_MAX * misses_per_drop`.
+/// Caps how long writes can delay the caching of an index. Each invalidation of cached rows lowers
+/// the index's count of cache misses by `misses_per_drop`. The count stops falling at `-DROPS_MAX *
+/// misses_per_drop`.
 const DROPS_MAX: i32 = 1_000;
 /// The maximum number of written keys that the cache remembers while scans are copying rows into
 /// it. The keys show which copies are outdated. At this limit, the cache forgets them all.
@@ -71,9 +71,9 @@ const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
 /// To make room for a new span (cached key range), the cache examines at most this many existing
 /// spans as candidates for eviction.
 const VICTIMS: usize = 8;
-/// After the cache has rejected a span (a key range that a scan copied), the scan copies nothing
-/// for as many rows as this many spans hold. This keeps it from continually copying a table that is
-/// larger than the cache.
+/// How long a scan stops caching rows after the cache has rejected one of its spans (copied key
+/// ranges). The pause is measured in full spans of rows. It keeps the scan from continually copying
+/// a table that is larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
@@ -88,13 +88,13 @@ pub struct RowCacheOptions {
     /// The number of rows that a scan reads from the engine before it starts to cache them. A scan
     /// of a whole index starts caching at once.
     pub copy_after_rows: usize,
-    /// An ascending scan that begins with tombstones reports their key range to the cache, so that
-    /// later scans can skip it. The scan reports after every this many tombstones.
+    /// The number of tombstones between two reports to the cache. An ascending scan that begins
+    /// with tombstones reports their key range, so that later scans can skip it.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
-    /// How much an index's count of cache misses is lowered when a write invalidates a cached key
-    /// range of that index. Rows are loaded into the cache when the count reaches
-    /// `misses_per_load`, so a lower count delays the next load.
+    /// The penalty for a write that invalidates a cached key range. This amount is subtracted from
+    /// the index's count of cache misses. Rows are loaded into the cache only when that count
+    /// reaches `misses_per_load`, so the penalty delays the next load.
     pub misses_per_drop: i32,
 }
 
@@ -118,8 +118,8 @@ pub struct Span {
     start: Bytes,
     end: Bytes,
     rows: Rows,
-    /// The value of the cache's write counter (`RowCache::sequence`) at the opening of the engine
-    /// view from which these rows were copied.
+    /// The value that the cache's write counter (`RowCache::sequence`) had when the engine view was
+    /// opened. The span's rows were copied from that view.
     sequence: u64,
     used: AtomicBool,
 }
@@ -174,18 +174,18 @@ struct State {
     bytes: usize,
     deleted: DeletedRanges,
     deleted_runs: DeletedRuns,
-    /// For each index, the value of the cache's write counter (`RowCache::sequence`) for the last
-    /// batch that wrote to the index.
+    /// When each index was last written, as a value of the cache's write counter
+    /// (`RowCache::sequence`).
     written: HashMap<Prefix, u64>,
-    /// The keys that were written while scans were copying rows into the cache, each with the value
-    /// of the write counter (`RowCache::sequence`) for its batch.
+    /// The keys that were written while scans were copying rows into the cache. Each key is paired
+    /// with the time of its write, as a value of the write counter (`RowCache::sequence`).
     recent_writes: VecDeque<(u64, Bytes)>,
-    /// The list `recent_writes` is incomplete: its entries up to this value of the cache's write
-    /// counter were discarded.
+    /// How far `recent_writes` has been truncated. The list has lost its entries for all writes up
+    /// to this value of the cache's write counter.
     discarded_up_to: u64,
-    /// The value of the cache's write counter (`RowCache::sequence`) when rows under a range
-    /// tombstone were last removed from the engine. An engine view that was opened earlier may
-    /// still contain those rows.
+    /// The time of the last purge, as a value of the cache's write counter (`RowCache::sequence`).
+    /// A purge removes the rows under a range tombstone from the engine. An engine view that was
+    /// opened before the purge may still contain those rows.
     purged: u64,
     builders: usize,
     hand: Bytes,
@@ -324,8 +324,8 @@ impl RowCache {
         Ok(stored)
     }
 
-    /// Invalidates `start..end`. The writer calls it after removing those pairs without
-    /// [`RowCache::write`].
+    /// Removes the key range `start..end` from the cache. Storage calls this after it has removed
+    /// those keys from the engine without going through [`RowCache::write`].
     pub fn forget(&self, start: &Bytes, end: &Bytes) {
         let mut state = self.state.write();
         state.purged = self.sequence.fetch_add(2, Ordering::SeqCst) + 2;
@@ -401,8 +401,8 @@ impl RowCache {
 
     /// Records that a scan found only tombstones from `start` to `last`, so that later scans can
     /// skip that range. `seen` is the value of the cache's write counter when the scan began.
-    /// Returns `false`, and records nothing, if the index has been written since then, the range is
-    /// not within one index, or the cache is disabled.
+    /// Records nothing and returns `false` in three cases: the index has been written since `seen`,
+    /// the range is not within one index, or the cache is disabled.
     pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| last.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };

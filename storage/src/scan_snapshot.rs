@@ -29,8 +29,9 @@ pub struct ScanSnapshot {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// The horizon, if it was already above `tau` just after the view was opened. The view may then
-    /// lack versions that the scan needs, so reads are refused.
+    /// Set if the scan's timestamp `tau` was already below the horizon just after the view was
+    /// opened. It holds that horizon. The view may then lack versions that the scan needs, so reads
+    /// are refused.
     refused: Option<Timestamp>,
 }
 

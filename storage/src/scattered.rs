@@ -274,9 +274,9 @@ impl ReadStorage for Scattered {
         self.here.oldest_snapshot()
     }
 
-    /// Pins the snapshot on this node only. That also keeps the remote replicas from collecting the
-    /// versions that the snapshot needs, because heartbeats report [`Storage::oldest_local_pin`] to
-    /// them long before their retention period ends.
+    /// Pins the snapshot on this node only. The remote replicas still keep the versions that the
+    /// snapshot needs, because heartbeats report [`Storage::oldest_local_pin`] to them. They learn
+    /// of the pin long before their retention period ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }
@@ -338,9 +338,9 @@ impl PageSource for MergedScan {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         self.refill(rest, rows)?;
         let mut rows = VecDeque::new();
-        // Stop merging as soon as one of the merged inputs (a range of hash slots) has run out of
-        // buffered rows and needs a new page. The first row of that page may sort before all rows
-        // that are still buffered.
+        // Merge rows only while no input is waiting for its next page. Each input is a range of
+        // hash slots. The first row of a page that has not been fetched yet may sort before all
+        // buffered rows.
         while self.unfetched.is_empty() {
             let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
             let first = match rest.direction {

@@ -17,8 +17,8 @@ use crate::engine::{EngineError, KvEngine, Space};
 /// The smallest number of requested keys in one index for which a scan is tried instead of point
 /// lookups.
 pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
-/// A scan that replaces point lookups is abandoned once it has read more than this many stored
-/// pairs per requested key, beyond an initial allowance of [`SCAN_KEYS_MIN`] pairs.
+/// Limits a scan that replaces point lookups. The scan may read [`SCAN_KEYS_MIN`] stored pairs,
+/// plus `PAIRS_PER_KEY` for each requested key that it has resolved. Beyond that, it is abandoned.
 const PAIRS_PER_KEY: usize = 4;
 
 /// Reads the newest stored version of each key. The keys may be in any order, but only ascending
@@ -46,8 +46,8 @@ pub fn read_with(
     Ok(values)
 }
 
-/// Reads a prefix of `keys` with one scan, and appends their values to `values`. Stops early if the
-/// scan passes too many unrequested rows between the keys.
+/// Looks up `keys` in order with one scan, and appends their values to `values`. If the scan passes
+/// too many unrequested rows, it stops early and leaves the remaining keys unread.
 fn scan(
     engine: &dyn KvEngine,
     keys: &[&[u8]],

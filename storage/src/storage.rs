@@ -113,10 +113,10 @@ impl Storage {
             None => Ok(Timestamp::ZERO),
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
-        // Raise the watermark to the stored horizon. The stored watermark can be lower, because the
-        // horizon follows the in-memory watermark, which is stored only with the next transaction.
-        // Reads at the lower watermark would fail. Raising it is safe: every commit up to the
-        // horizon was written before the horizon was stored.
+        // Raise the watermark to the stored horizon, because reads below the horizon would fail.
+        // The stored watermark can be the lower of the two: the horizon follows the in-memory
+        // watermark, which is stored only with the next transaction. Raising the watermark is safe,
+        // because every commit up to the horizon was written before the horizon was stored.
         applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
@@ -226,9 +226,9 @@ impl Storage {
         Ok(Some(split_latest(&stored)?.0))
     }
 
-    /// Writes the applied journal positions to the engine even if no transaction has been written
-    /// since, so that [`Storage::persist`] returns them. A replica that receives only some of the
-    /// transactions needs this, because it may go a long time without a transaction to write.
+    /// Writes the applied journal positions to the engine, so that [`Storage::persist`] returns
+    /// them. Normally they are written only together with a transaction. A replica that receives
+    /// only some of the transactions may go a long time without one, and so needs this call.
     pub fn store_positions(&self) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_key_range_watch_reports_a_changed_key_until_its_last_change_is_fetched() {
+    fn key_range_watch_reports_a_key_again_if_it_changed_after_the_requested_timestamp() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));

@@ -18,8 +18,8 @@ use crate::service::{Factory, ProcessorStatus, Supervisor};
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The fleet removes one query processor once the others have had enough capacity for all sessions
-/// for this long.
+/// How long the fleet must have a spare query processor before it removes one. A processor is spare
+/// if the others have enough capacity for all sessions.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
 /// The set of query processors of a node. It implements [`Route`], through which the gateway picks

@@ -50,8 +50,8 @@ const BLOCK_BYTES: u32 = 16 << 10;
 const RESTART_INTERVAL: u8 = 4;
 /// For each LSM level, whether the index and the filter of an SSTable are partitioned into blocks.
 /// They are partitioned from level 2 on, where files are compressed and one file may hold gigabytes
-/// of rows. Partitioning saves memory while such a file is built, because each index key keeps its
-/// source block in memory until the key's partition is written.
+/// of rows. Partitioning saves memory while such a file is built. Each index key keeps the block
+/// that it came from in memory, and releases it only when the key's partition is written.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
@@ -235,12 +235,12 @@ impl DiskEngine {
         }
     }
 
-    /// Seals the active memtable when it is full. Its limit grows with the number of memtables that
-    /// await a flush.
+    /// Seals the active memtable when it is full. The size limit grows with the number of memtables
+    /// that await a flush.
     ///
-    /// fjall would send its worker a rotation request with every write instead. During a long
-    /// compaction these fill the worker's queue, and the worker then deadlocks when it enqueues the
-    /// flush for itself.
+    /// This replaces fjall's own size check, which sends the worker thread a rotation request with
+    /// every write. During a long compaction those requests fill the worker's queue. The worker
+    /// then deadlocks when it adds a flush to its own queue.
     fn begin_memtable_when_full(&self) -> Result<(), fjall::Error> {
         let waiting = self.tree.sealed_memtable_count() as u64;
         let size = self.tree.tree.active_memtable().size();
@@ -416,8 +416,8 @@ impl KvEngine for DiskEngine {
 
     fn persist(&self) -> Result<(), EngineError> {
         guarded(|| {
-            // Sync most of the data first, without fjall's lock. fjall's own sync holds the lock
-            // that writers need, and then has little left to write.
+            // Sync most of the data first, without holding fjall's lock. fjall's own sync blocks
+            // writers while it runs, and this leaves it little to write.
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;

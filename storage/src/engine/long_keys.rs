@@ -70,8 +70,8 @@ pub(super) fn split(stored: &[u8]) -> Result<Pair<'_>, EngineError> {
         .ok_or_else(|| EngineError::Corrupt("a truncated overflow record".to_owned()))
 }
 
-/// Shortens range bounds that exceed fjall's maximum key length. Among the keys that are within
-/// that length, the shortened bounds select the same ones as the original bounds.
+/// Shortens range bounds that exceed fjall's maximum key length. For keys of ordinary length, the
+/// result is equivalent to the original bounds.
 pub(super) fn ordinary_bounds((mut start, mut end): Bounds<&[u8]>) -> Bounds<&[u8]> {
     if let Bound::Included(key) | Bound::Excluded(key) = start
         && is_long(key)

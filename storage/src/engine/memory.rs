@@ -29,8 +29,8 @@ struct Tables {
     spaces: [BTreeMap<Bytes, Values>; Space::ALL.len()],
     /// The sequence number of the most recently written batch.
     last_batch: u64,
-    /// The keys that have more than one retained value, each with the number of the batch that
-    /// added its latest value.
+    /// The keys for which older values are still retained. Each entry includes the number of the
+    /// batch that wrote the key's latest value.
     replaced: VecDeque<(u64, Space, Bytes)>,
     size_bytes: u64,
 }
@@ -69,7 +69,8 @@ impl Tables {
     }
 
     /// Sets `key` to `value`, or removes it, as part of batch number `batch`. `newest_view` is the
-    /// batch number of the newest open view, which decides whether the previous value must be kept.
+    /// batch number of the newest open view. The key's previous value is kept only if an open view
+    /// can still see it.
     fn set(
         &mut self,
         space: Space,

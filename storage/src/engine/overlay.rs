@@ -94,9 +94,9 @@ impl KvEngine for OverlayEngine {
         if batch.writes().all(|write| write.value.is_some()) {
             return self.local.write(batch);
         }
-        // A removal needs a whiteout (a marker that hides a row of the base) only if the base has
-        // the key. An unnecessary whiteout is harmless, so once a lookup in the base has failed,
-        // the remaining removals of this batch get one without a lookup.
+        // A removal needs a whiteout (a marker that hides a row of the clone's base) only if the
+        // base has the key. An unnecessary whiteout is harmless. So after one lookup in the base
+        // has failed, the batch's remaining removals get whiteouts without any lookup.
         let mut has_failed = false;
         let mut may_be_in_base =
             |key| has_failed || self.base.get(key).inspect_err(|_| has_failed = true) != Ok(None);

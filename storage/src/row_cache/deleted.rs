@@ -13,8 +13,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// When a deleted key range has this many `Step`s (leading parts of the range, each with its own
-/// timestamp), every second step is dropped.
+/// The maximum number of `Step`s per deleted key range. A step records since when a prefix of the
+/// range has been empty. At this limit, every second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the
@@ -26,9 +26,9 @@ struct Step {
 }
 
 /// The key ranges in which all rows are deleted, indexed by each range's first key. The ranges do
-/// not overlap. For each range, a list of `Step`s records since when longer and longer leading
-/// parts of it have been empty. A scan at an older snapshot can therefore still skip a leading
-/// part.
+/// not overlap. Each range has a list of `Step`s in key order. A step says that the range has been
+/// empty up to some key since some timestamp. So a scan at an older snapshot can still skip the
+/// beginning of the range.
 #[derive(Default)]
 pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn row_cache_lets_old_and_new_snapshots_skip_a_range_deleted_in_many_steps() {
+    fn gradually_deleted_range_can_be_skipped_by_old_and_new_snapshots() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

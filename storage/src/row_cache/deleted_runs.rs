@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn descending_scan_skips_cached_tombstones_only_up_to_a_newer_deletion_or_a_written_key() {
+    fn descending_scan_skips_only_tombstones_that_are_valid_for_its_snapshot() {
         let mut runs = DeletedRuns::default();
         runs.add(&[20], &[30], Timestamp(5));
         runs.add(&[10], &[25], Timestamp(9));

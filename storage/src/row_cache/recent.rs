@@ -17,8 +17,9 @@ use crate::engine::{Space, WriteBatch};
 
 /// The maximum size of a cached key and value together. Larger pairs are not cached.
 const PAIR_BYTES_MAX: usize = 1 << 10;
-/// The cache of recently read rows gets one slot for every this many bytes of row cache capacity.
-/// Even when all slots are full, they add at most a sixteenth to the row cache's memory.
+/// Sizes the cache of recently read rows: it gets one slot per `CACHE_BYTES_PER_SLOT` bytes of row
+/// cache capacity. Even when all slots are full, they add at most a sixteenth to the row cache's
+/// memory.
 const CACHE_BYTES_PER_SLOT: usize = 16 * PAIR_BYTES_MAX;
 const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 1 << 16;
@@ -81,8 +82,8 @@ impl RecentPairs {
         Replacements(cached)
     }
 
-    /// After a batch has been written, caches the new versions of the keys that `invalidate`
-    /// removed from the cache for that batch. A batch writes each key only once.
+    /// Caches the new versions of the keys that `invalidate` removed. Call it after the batch has
+    /// been written. A batch writes each key only once.
     pub fn replace(&self, replacements: Replacements<'_>) {
         for (key, stored) in replacements.0 {
             self.insert(key, stored, || true);

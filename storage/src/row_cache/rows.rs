@@ -15,8 +15,9 @@ pub struct Rows {
     scale: Scale,
 }
 
-/// The data from which a key's position is interpolated: the length of the keys' common prefix, and
-/// the eight bytes after that prefix in the first and in the last key.
+/// The inputs for estimating a key's position by interpolation. `shared` is the length of the
+/// prefix that all keys have in common. `first` and `last` are the next eight bytes of the first
+/// key and of the last key.
 #[derive(Default)]
 struct Scale {
     shared: usize,

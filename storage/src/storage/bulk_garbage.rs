@@ -37,9 +37,10 @@ impl BulkGarbage {
         batch.put(Space::Meta, BULK_GARBAGE_KEY, &[&bytes, &due_at]);
     }
 
-    /// Counts `superseded_bytes` as garbage if the amount is large enough to indicate a bulk
-    /// change. It is the size of the old row versions that `batch` replaces. The new garbage count
-    /// is stored as part of `batch`. `tau` is the batch's last commit timestamp.
+    /// Adds the garbage that `batch` creates to the count, if the batch is a bulk change.
+    /// `superseded_bytes` is the size of the old row versions that the batch replaces, and must
+    /// reach `BULK_BYTES` to be counted. The new count is stored as part of `batch`. `tau` is the
+    /// batch's last commit timestamp.
     pub(super) fn note_batch(
         &mut self,
         superseded_bytes: u64,
@@ -57,9 +58,10 @@ impl BulkGarbage {
         self.store(batch);
     }
 
-    /// Returns the bytes of old row versions that bulk changes have left behind, if a full
-    /// compaction is due. It is due when all those versions can be garbage collected at `horizon`,
-    /// and their size has grown since the engine last declined a full compaction.
+    /// If a full compaction is due, returns the size of the old row versions that bulk changes have
+    /// left behind. A full compaction is due when two conditions hold. All those versions must be
+    /// collectable at `horizon`, and their size must have grown since the engine last declined a
+    /// full compaction.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

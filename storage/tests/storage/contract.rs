@@ -85,7 +85,7 @@ fn storage_reports_a_key_as_changed_even_if_the_change_was_reverted() {
 }
 
 #[test]
-fn read_at_the_watermark_succeeds_after_gc_while_idle_and_a_restart() {
+fn idle_storage_stays_readable_after_gc_and_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"a", Some(b"old"))]);

@@ -25,8 +25,8 @@ use storage::{MemoryEngine, Storage, StorageOptions};
 const SHARES: [&str; 6] = ["1/2", "2/2", "1/4", "2/4", "3/4", "4/4"];
 const COMMITS: u64 = 10;
 
-/// Test replicas that are offered in a new random order for each read, and of which a random one
-/// fails.
+/// Test replicas that behave unreliably. Each read gets them in a new random order, and a randomly
+/// chosen replica fails.
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
@@ -167,9 +167,8 @@ fn unavailable_storage_shard_fails_the_read() {
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
-/// Three fake replicas, of which only replica 0 ever answers. Replica 0 stores all rows, and times
-/// out as many times as the counter says before it answers. The other two each store half of the
-/// rows, and are down.
+/// Three fake replicas. Replica 0 stores all rows. It first times out a number of times, given by
+/// the `u32`, and then answers. Replicas 1 and 2 each store half of the rows, and are always down.
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {

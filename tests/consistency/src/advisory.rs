@@ -16,8 +16,8 @@ use tokio_postgres::Client;
 use crate::session::{Outcome, Session, number};
 
 const LOCKS: u64 = 2;
-/// Each way of taking the lock (see `Form`) must lead to at least one commit for every this many
-/// seconds without faults.
+/// Sets the minimum commit rate. Each way of taking the lock (see `Form`) must commit at least once
+/// per `SECONDS_PER_COMMIT` seconds of fault-free time.
 const SECONDS_PER_COMMIT: u64 = 10;
 
 pub const SCHEMA: &str = "drop table if exists tickets;
@@ -79,9 +79,9 @@ impl Advisory {
         FORMS.map(|form| (form, count(form) as u64))
     }
 
-    /// Whether each way of taking the lock has committed often enough for a test run with `seconds`
-    /// seconds without faults. Taking the lock after a read ([`Form::AfterRead`]) is exempt,
-    /// because under contention it may always fail with 40001.
+    /// Whether each way of taking the lock has led to enough commits. The required number depends
+    /// on `seconds`, the test run's fault-free time. Taking the lock after a read
+    /// ([`Form::AfterRead`]) is exempt, because under contention it may always fail with 40001.
     pub fn has_enough(&self, seconds: u64) -> bool {
         let floor = seconds / SECONDS_PER_COMMIT;
         self.commits().iter().all(|(form, count)| *form == Form::AfterRead || *count > floor)

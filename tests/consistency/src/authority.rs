@@ -1,6 +1,6 @@
-//! The certificate authority of a cluster with TLS. Certificates are created and renewed by
-//! `quorate cert`, as an operator would do. Only those that expire within seconds are signed here,
-//! because the command takes lifetimes in days.
+//! The certificate authority of a test cluster with TLS. It creates and renews certificates with
+//! `quorate cert`, as an operator would. That command takes lifetimes in days, so this module
+//! itself signs the certificates that must expire within seconds.
 
 use std::error::Error;
 use std::fs;

@@ -37,9 +37,8 @@ const FAILED_LIMIT: Duration = Duration::from_secs(20);
 /// To cause a torn write, the node's file size limit is set at most this many bytes beyond the end
 /// of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
-/// The size of the file system for the full-disk fault. The fault fills it until one of the two
-/// `SPACE_LEFT` byte counts remains free. The first is less than the space that a node keeps in
-/// reserve, and the second is zero.
+/// The size of the file system for the full-disk fault. `SPACE_LEFT` lists the two amounts of free
+/// space that the fault can leave: less than the node's reserve, or none at all.
 const DISK_MEBIBYTES: u32 = 700;
 pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
 /// Options that give nodes a fixed clock bound. Nodes in separate network namespaces cannot detect
@@ -261,9 +260,9 @@ impl Cluster {
         server.signal(Signal::CONT);
     }
 
-    /// Causes a torn write by setting a file size limit slightly above the size of an existing
-    /// file. The write that crosses the limit is partial, and the next one kills the process.
-    /// Returns false if no such write came in time.
+    /// Causes a torn write on a random node. The node gets a file size limit slightly above the
+    /// size of one of its files. The write that crosses the limit is partial, and the next write
+    /// kills the process. Returns false if the node does not hit the limit in time.
     pub fn tear(&mut self, random: &mut StdRng) -> bool {
         let server = &mut self.pick(random).server;
         let mut sizes = Vec::new();
@@ -357,7 +356,8 @@ impl Cluster {
         self.nodes.iter().enumerate().filter_map(sample).collect()
     }
 
-    /// How many query processors were started beyond the first of each node.
+    /// How many replacement query processors the nodes have started. The first query processor of
+    /// each node is not counted.
     pub fn processors_replaced(&self) -> u64 {
         let serving = self.nodes.iter().filter(|node| node.spec.serves_sql());
         let starts = serving.filter_map(|node| starts(&node.server));

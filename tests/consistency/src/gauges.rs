@@ -26,8 +26,9 @@ const KINDS: [Kind; 4] = [
     Kind { what: "threads", of: |gauge| gauge.threads as f64, most: 512.0 },
     Kind { what: "disk, MiB", of: |gauge| gauge.disk as f64 / MIB, most: 8_192.0 },
 ];
-/// A resource counts as leaking if its median use in the last third of a test run exceeds that in
-/// the second third in two ways: by this factor, and by the fraction `SHARE_OF_MOST` of the
+/// The thresholds for reporting a resource leak. The check compares a resource's median use in the
+/// last third of a test run with that in the middle third. It reports a leak if the use grew by
+/// more than the factor `GROWTH`, and also by more than the fraction `SHARE_OF_MOST` of the
 /// resource's limit.
 const GROWTH: f64 = 1.5;
 const SHARE_OF_MOST: f64 = 0.25;

@@ -22,13 +22,12 @@ use crate::timeline::{Fault, Timeline};
 const GAP_MS: std::ops::Range<u64> = 150..900;
 /// How often the clients' progress is checked between faults.
 const POLL: Duration = Duration::from_millis(10);
-/// The probability that `Nemesis::Storm` kills a query processor each time that a fault is due. It
-/// is small because the supervisor backs off after crashes in close succession.
+/// The probability that `Nemesis::Storm` kills a query processor when a fault is due. It is small,
+/// because the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
-/// The time allowed for one fault of `Nemesis::Mixed`, which has fourteen kinds of faults of a few
-/// seconds each. A test run is valid only if it injects enough different kinds. It needs one kind,
-/// plus one for each time that `MIXED_LIMIT` and two pauses fit into its duration, but at most
-/// `MIXED_KINDS`.
+/// The time budget for one fault of `Nemesis::Mixed`, whose fourteen kinds of faults take a few
+/// seconds each. The budget determines how many different kinds a valid test run must inject: `1 +
+/// duration / (MIXED_LIMIT + 2 * pause)`, but at most `MIXED_KINDS`.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
 /// The duration of a long pause. It often exceeds the lease of an advisory lock, and is always
@@ -51,9 +50,9 @@ pub struct FaultLog {
 }
 
 impl FaultLog {
-    /// The number of faults so far that count towards the number required by
-    /// [`crate::Length::Counts`]. For the nemeses that recycle query processors, each replacement
-    /// counts as a fault; the callback `replaced` returns their number.
+    /// The number of faults so far, for comparison with the target in [`crate::Length::Counts`]. If
+    /// the nemesis recycles query processors, each replaced processor counts as one fault. The
+    /// callback `replaced` returns the number of replaced processors.
     fn counted(&self, nemesis: Nemesis, replaced: impl FnOnce() -> u64) -> u64 {
         match nemesis {
             Nemesis::Storm if self.timeline.is_empty() => 0,
@@ -111,8 +110,8 @@ impl FaultLog {
     }
 }
 
-/// Injects faults, heals everything, and returns when the clients have ended. Blocks, so it needs
-/// its own thread.
+/// Injects the faults of a test run, and then heals them all. Returns when the clients have
+/// finished. This function blocks, so it needs its own thread.
 pub(crate) fn inject_faults(
     nemesis: Nemesis,
     pause: Duration,
@@ -131,8 +130,8 @@ pub(crate) fn inject_faults(
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
         fault_log.wait_for(&cluster, progress, begun, is_due);
-        // Check whether all faults are done only after the wait above. A clock jump stays in effect
-        // until the next fault, so without that wait the last jump would never affect the clients.
+        // Check for completion only here, after the wait above. A clock jump stays in effect until
+        // the next fault, so the last jump needs that wait in order to affect the clients.
         let is_complete = progress.wanted_faults().is_some_and(|wanted| {
             let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
             !fault_log.findings.is_empty() || fault_log.counted(nemesis, replaced) >= wanted
@@ -157,8 +156,9 @@ pub(crate) fn inject_faults(
                 &mut fault_log.availability,
             )
             .map(|()| true),
-            // `Nemesis::Storm` always kills a query processor the first time, so that even a short
-            // test run has a kill. After that, it does so with probability `STORM_KILLS`.
+            // Skip most of the kills that `Nemesis::Storm` could make: a query processor is killed
+            // only with probability `STORM_KILLS`. The first kill is never skipped, so that even a
+            // short test run has one.
             false
                 if kind == Nemesis::Storm
                     && !fault_log.timeline.is_empty()
@@ -175,9 +175,9 @@ pub(crate) fn inject_faults(
         let is_over = kind == Nemesis::Switchover && outcome == Ok(false);
         match outcome {
             Ok(true) => fault_log.timeline.push(Fault { kind, from, to: begun.elapsed() }),
-            // The torn-write fault tore no write within its time limit, and killed the node
-            // instead. Record that kill as a fault, because a short test run may have no time for
-            // another.
+            // The node did not hit its file size limit in time, so it was killed without a torn
+            // write. Record that kill as a fault, because a short test run may have no time for
+            // another fault.
             Ok(false) if (nemesis, kind) == (Nemesis::Mixed, Nemesis::Torn) => {
                 fault_log.timeline.push(Fault { kind: Nemesis::Kill, from, to: begun.elapsed() });
             }

@@ -70,8 +70,8 @@ impl NodeSpec {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
     }
 
-    /// A region name that only this node's zone has. A test that makes this name a home region
-    /// keeps one journal's leader in that zone.
+    /// Builds a region name that is unique to this node's zone. A test can use the name as a home
+    /// region, to keep one journal's leader in that zone.
     pub fn zone_as_region(self) -> String {
         format!("{}-{}", self.region, self.zone)
     }

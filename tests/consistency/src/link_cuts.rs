@@ -19,8 +19,8 @@ use crate::nemesis::Nemesis;
 use crate::network::LinkState;
 use crate::scenarios::{Availability, probe};
 
-/// The minimum time for which the link stays cut. After that, it stays cut until the test writes on
-/// the nodes at both ends have committed or timed out.
+/// The minimum duration of a link cut. The cut lasts longer if necessary, until the test writes at
+/// both ends of the link have committed or timed out.
 const MINIMUM_CUT: Duration = Duration::from_secs(6);
 /// How long leaders may take to return to their home regions after an earlier fault.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -22,7 +22,8 @@ const KEYS: u64 = 8;
 /// The average number of appends to a key before the workload stops using that key.
 const APPENDS_PER_KEY: u64 = 12;
 const MOST_OPERATIONS: usize = 4;
-/// The number of keys that one transaction reads when all lists are read at the end of a test run.
+/// At the end of a test run, all lists are read. Each of those final transactions reads this many
+/// keys.
 const FINAL_KEYS: u64 = 200;
 
 /// The isolation level that transactions request.
@@ -216,8 +217,8 @@ impl Lists {
     }
 }
 
-/// The minimum numbers of commits, reads and dependencies between transactions that a test run must
-/// reach, given `seconds` seconds without faults.
+/// The minimum coverage of a valid test run: the required numbers of commits, reads, and
+/// dependencies between transactions. They grow with `seconds`, the run's fault-free time.
 fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
     MinimumCoverage {
         committed: seconds * 10,
@@ -225,16 +226,17 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
         write_write: seconds * 2,
         write_read: seconds * 2,
         read_write: seconds * 2,
-        // Require that a write skew occurred only if the test runs under snapshot isolation. Under
-        // SERIALIZABLE, a write skew would be an anomaly.
+        // Under snapshot isolation, the test run must produce at least one write skew, unless it is
+        // very short. Under SERIALIZABLE none is required, because a write skew would be an
+        // anomaly.
         skews: if isolation == Isolation::Snapshot && seconds >= 10 { 1 } else { 0 },
         failed_per_mille: 5,
     }
 }
 
-/// Whether a transaction history that is still being recorded will meet the minimums in `floors`
-/// when it ends. Its counts can only grow. Its fraction of failed transactions can still fall, so
-/// this requires twice the minimum for that fraction.
+/// Whether an unfinished transaction history is expected to reach the minimum coverage `floors` by
+/// its end. The history's counts can only grow, so they are checked as they are. Its fraction of
+/// failed transactions can still fall, so that fraction must be twice its minimum.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })

@@ -24,12 +24,14 @@ const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Writers pause for a random time of up to this many milliseconds, so that they do not all commit
 /// at the same moments.
 const THINK_TIME_MS: u64 = 30;
-/// At least one migration must finish per this many fault-free seconds.
+/// Sets the minimum rate of migrations. At least one must finish per `SECONDS_PER_MIGRATION`
+/// seconds of fault-free time.
 const SECONDS_PER_MIGRATION: u64 = 15;
 /// The number of column copies after which the table is replaced. Each copy drops a column, and
 /// dropped columns count towards the limit of 1,600 per table.
 const COPIES_PER_TABLE: u64 = 100;
-/// One in this many index builds is preceded by a large index build that is rolled back.
+/// How often the workload rolls back a large index build: once per `BUILDS_PER_ROLLBACK` ordinary
+/// builds, just before one of them.
 const BUILDS_PER_ROLLBACK: u64 = 200;
 /// The padding per row for the index build that the workload rolls back. It makes the index larger
 /// than the 8 MiB that a transaction buffers in memory, so index entries have already been written

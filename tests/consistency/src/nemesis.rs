@@ -12,8 +12,8 @@ use crate::scenarios;
 /// that a missing commit wait causes an anomaly.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
-/// The `--max-clock-offset` of the first three nodes, in milliseconds, for the faults that give the
-/// nodes different values.
+/// The `--max-clock-offset` of each of the first three nodes, in milliseconds. Only the faults that
+/// need unequal clock bounds use these values.
 const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
 
 /// A kind of fault.

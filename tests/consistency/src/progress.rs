@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// With `BASE_COMMITS` commits, plus `COMMITS_PER_SECOND` for each second without faults, a
-/// workload has usually made enough commits and conflicts for its test run to be valid.
+/// An estimate of how many commits a workload needs: `BASE_COMMITS`, plus `COMMITS_PER_SECOND` for
+/// each fault-free second. By then it has usually made enough commits and conflicts for a valid
+/// test run.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
-/// How long a test run of fixed duration (`Length::Time`) may be extended on a busy machine, so
-/// that the workloads reach their required numbers of commits and conflicts.
+/// The maximum overtime for a test run of fixed duration (`Length::Time`). On a busy machine, a run
+/// is extended until its workloads have made their required commits and conflicts.
 const MAX_OVERTIME: Duration = Duration::from_secs(60);
 /// A `Length::Counts` run fails if it has not reached its counts within this time.
 const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
@@ -43,9 +44,9 @@ impl Length {
         }
     }
 
-    /// Converts the length of this test run into the number of seconds that the workloads would
-    /// need for the same work without faults. The commits and conflicts that each workload must
-    /// reach are proportional to this number.
+    /// Estimates the fault-free time of this test run: how many seconds its work would take without
+    /// faults. The numbers of commits and conflicts that each workload must reach are proportional
+    /// to this time.
     pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
         match (self, nemesis) {
             (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
@@ -108,15 +109,16 @@ impl Progress {
         self.workloads.iter().map(|one| one.commits.load(Ordering::Relaxed)).collect()
     }
 
-    /// Whether the clients of this workload should end.
+    /// Whether the workload is finished, so that its clients should stop.
     pub fn is_over(&self, workload: usize, work: &Work) -> bool {
         let (own, seconds) = (&self.workloads[workload], self.undisturbed_seconds);
         let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
         match self.length {
             Length::Time(time) => {
-                // For a workload that records a transaction history, do not run the checker to see
-                // whether it has enough commits and conflicts, because on a long history that would
-                // stall all clients. Estimate it from the commit count instead.
+                // Decide whether the workload has made enough commits and conflicts. If it records
+                // a transaction history, estimate this from its commit count. The exact answer
+                // would require running the checker, which stalls all clients when the history is
+                // long.
                 let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
                 let has_enough = || match work.has_history() {
                     true => has_commits,
@@ -138,9 +140,9 @@ impl Progress {
         }
     }
 
-    /// Whether the next fault may start, because every workload has made enough commits since the
-    /// previous fault began. `commits_before` holds the workloads' commit counts from when that
-    /// fault began.
+    /// Whether the next fault may start. In a test run with a fixed number of faults, every
+    /// workload must first make enough new commits. They are counted from `commits_before`, the
+    /// workloads' commit counts at the start of the previous fault.
     pub fn is_fault_due(&self, commits_before: &[u64]) -> bool {
         let has_advanced = |(now, before): (&u64, &u64)| *now >= before + COMMITS_PER_FAULT;
         matches!(self.length, Length::Time(_))
@@ -167,8 +169,8 @@ impl Progress {
         self.have_clients_ended.load(Ordering::Relaxed)
     }
 
-    /// Returns an error message if a test run with required counts of faults and commits
-    /// (`Length::Counts`) hit its deadline before it reached those counts.
+    /// Returns an error message if the test run reached its deadline with too few faults or
+    /// commits. Only a run of length `Length::Counts` is checked.
     pub fn missed_deadline(&self, faults_done: usize) -> Option<String> {
         let Length::Counts { faults, commits } = self.length else { return None };
         self.workloads.iter().any(|one| !one.is_complete.load(Ordering::Relaxed)).then(|| {
@@ -185,8 +187,8 @@ mod tests {
     use super::*;
     use crate::workload::Workload;
 
-    /// The length of a test run that is so short that no minimum number of commits or conflicts
-    /// applies beyond these counts.
+    /// A very short test run. It has to reach only these two counts: the workloads require no
+    /// further commits or conflicts of a run this short.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]

@@ -213,10 +213,10 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
     orders
 }
 
-/// Infers the values of versions that no committed transaction wrote or read. Every version below a
-/// known one must have existed, so a transaction of unknown outcome wrote it. The value is filled
-/// in if only one such transaction wrote that version, or if only one of them has another write
-/// that is known to have taken effect.
+/// Infers the values of register versions that no committed transaction wrote or read. Every
+/// version below a known version must have existed, so some transaction with an unknown outcome
+/// wrote it. If there is only one candidate, its value is used. If there are several, a candidate
+/// is chosen only if it alone made another write that is known to have taken effect.
 fn fill_holes(orders: &mut BTreeMap<u64, BTreeMap<u64, u64>>, done: &[Done]) {
     let unknown: Vec<Vec<(u64, u64, u64)>> = done
         .iter()
@@ -304,8 +304,9 @@ mod tests {
         let orders = orders(&all, &mut findings);
         assert_eq!(findings, Vec::<String>::new());
         assert_eq!(orders[&1], BTreeMap::from([(1, 10), (2, 12)]));
-        // Two transactions of unknown outcome wrote version 1 of key 2. It is attributed to the one
-        // whose other write is known to have taken effect.
+        // Two transactions with unknown outcomes each wrote version 1 of key 2. One of them also
+        // made a write that is known to have taken effect, so the checker attributes the version to
+        // that transaction.
         assert_eq!(orders[&2], BTreeMap::from([(1, 11), (2, 13)]));
     }
 

@@ -23,8 +23,8 @@ const COUNTERS: u64 = 4;
 const MUTEXES: u64 = 2;
 /// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
-/// Each combination of concurrency mode and isolation level must commit at least once for every
-/// this many seconds without faults.
+/// Sets the minimum commit rate. Each combination of concurrency mode and isolation level must
+/// commit at least once per `SECONDS_PER_COMMIT` seconds of fault-free time.
 const SECONDS_PER_COMMIT: u64 = 5;
 /// The minimum number of commits that this workload must make in any test run. In addition, each
 /// concurrency mode must commit at least once at READ COMMITTED.
@@ -56,8 +56,8 @@ impl Level {
     }
 }
 
-/// How a transaction locks a counter and computes the counter's next value. The transaction also
-/// inserts that value into a table of tickets, where a duplicate reveals a lost update.
+/// The ways in which a transaction can lock a counter and compute its next value. The transaction
+/// also inserts that value into a table of tickets, where a duplicate reveals a lost update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// SELECT with this locking clause, then UPDATE to the value read plus one.

@@ -81,7 +81,7 @@ pub struct Availability {
     /// The duration of the slowest commit on a healthy node during a fault; `None` if no node was
     /// healthy.
     pub longest: Option<Duration>,
-    /// The number of times that a node at either end of a cut link failed to commit during the cut.
+    /// How often a node at one end of a cut link failed to commit while the link was cut.
     pub stopped_ends: u64,
 }
 
@@ -129,9 +129,9 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // Choose one of the fault's two variants. `turn` counts the injections of this fault. With this
-    // formula, both variants occur within the first two turns. Within the first three turns, both
-    // also occur with a leader as the victim.
+    // Choose one of the fault's two variants. `turn` counts how often this fault has been injected.
+    // The formula uses both variants within the first two turns. Within the first three turns, it
+    // also applies each variant to a leader.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
@@ -149,9 +149,9 @@ fn all_serve(cluster: &Cluster) -> Result<(), String> {
     cluster.sql_targets().iter().try_for_each(probe::await_commit)
 }
 
-/// Chooses the node that suffers the fault. Successive turns alternate between the node that leads
-/// the most journals and the one that leads the fewest. Returns the number of journals that it
-/// leads, its index and its id.
+/// Chooses the node that suffers the fault. The choice alternates with `turn` between the node that
+/// leads the most journals and the node that leads the fewest. Returns how many journals the chosen
+/// node leads, its index and its id.
 fn choose_victim(cluster: &Cluster, turn: usize) -> Result<(usize, usize, u64), String> {
     let mut nodes = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
@@ -228,8 +228,8 @@ impl Scenario<'_> {
         })
     }
 
-    /// Like [`Scenario::expect_commits`]: injects `fault`, and requires every node except the
-    /// victim to keep committing.
+    /// Calls [`Scenario::expect_commits`] for all nodes except the victim of the fault. Those nodes
+    /// must keep committing while `fault` runs.
     fn expect_others_commit(
         &mut self,
         fault: impl FnOnce(&mut Self) -> Result<(), String>,

@@ -18,11 +18,12 @@ use rand::rngs::StdRng;
 
 use crate::session::{Outcome, Session, number};
 
-/// How far each `setval` advances the sequence. It exceeds the values that `nextval` and the nodes'
-/// reserved blocks can use between two calls, so the sequence never moves backwards.
+/// How far each `setval` advances the sequence. The jump is larger than the range that `nextval`
+/// and the nodes' reserved blocks can use up between two `setval` calls. So the sequence never
+/// moves backwards.
 const JUMP: u64 = 1 << 32;
-/// Each kind of operation on the sequence must succeed at least once for every this many seconds
-/// without faults.
+/// Sets the minimum success rate. Each kind of sequence operation must succeed at least once per
+/// `SECONDS_PER_OPERATION` seconds of fault-free time.
 const SECONDS_PER_OPERATION: u64 = 10;
 const THINK_TIME_MS: u64 = 20;
 

@@ -72,7 +72,8 @@ impl Cluster {
         let serving = standby.iter().filter(|node| node.spec.serves_sql());
         let serving: Vec<&Server> = serving.map(|node| &*node.server).collect();
         let before = writes(&serving);
-        // Successive switchovers to a cluster send the command to each of its SQL nodes in turn.
+        // Rotate through the cluster's SQL nodes, so that each switchover to this cluster is
+        // requested on the next node.
         let node = serving[pair.done / 2 % serving.len()];
         let finished = command::run(&node.data_directory(), &["cluster", "switchover", "--json"]);
         pair.done += 1;

@@ -164,8 +164,8 @@ impl Work {
         matches!(self, Work::Lists(_) | Work::Registers(_))
     }
 
-    /// Whether the workload has made as many commits and conflicts as are required of a test run
-    /// with `seconds` seconds without faults.
+    /// Whether the workload has made enough commits and conflicts for a valid test run. The
+    /// required numbers depend on `seconds`, the run's fault-free time.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
             Work::Lists(work) => work.has_enough(seconds),
@@ -180,8 +180,8 @@ impl Work {
         }
     }
 
-    /// Runs the workload's checker. It also requires as many commits and conflicts as a test run of
-    /// `seconds` seconds without faults must have.
+    /// Runs the workload's checker. The checker also verifies that the workload made enough commits
+    /// and conflicts. The required numbers depend on `seconds`, the test run's fault-free time.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
             Work::Lists(work) => work.evaluate(seconds),

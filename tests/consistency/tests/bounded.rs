@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use consistency::{Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, Wiring, Workload};
 
-/// The minimum number of commits that each workload makes in a test run. A fast machine reaches
-/// this number before all faults are injected, and so commits more.
+/// The minimum number of commits that each workload makes in a test run. On a fast machine the
+/// workloads make more, because they keep running until all faults are injected.
 const COMMITS: u64 = 60;
 const COMMITS_WITHOUT_FAULTS: u64 = 150;
 
@@ -36,9 +36,9 @@ fn run_valid(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     (report, cluster)
 }
 
-/// Runs the workloads that only read and write rows under each kind of fault in `nemeses`, injected
-/// the given number of times. The nodes are started once, with the options for the fault
-/// `started_for`, so those options must suit every fault in `nemeses`.
+/// Runs the workloads that only read and write rows. Each entry of `nemeses` gives a kind of fault,
+/// and how many times to inject it. The nodes are started only once, with the options for the fault
+/// `started_for`. Those options must suit every fault in `nemeses`.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
     let mut cluster = Cluster::start(layout, started_for);
     for (nemesis, faults) in nemeses {
@@ -86,7 +86,7 @@ fn valid(layout: Layout, nemesis: Nemesis, faults: u64, workloads: &[Workload]) 
 }
 
 #[test]
-fn migrations_locks_and_sequences_lose_nothing_under_unequal_clock_bounds() {
+fn ddl_and_advisory_locks_and_sequences_are_consistent_under_unequal_clock_bounds() {
     valid(Layout::Three, Nemesis::ClockBounds, 7, &Workload::COORDINATION);
 }
 

@@ -187,8 +187,8 @@ fn entries(script: &Script, responses: &[Response]) -> Vec<Entry> {
     entries.collect()
 }
 
-/// Returns the first few lines of `text` that differ from the line with the same number in `other`.
-/// Each line is indented for display.
+/// Compares two texts line by line, and returns the first few lines of `text` that differ from
+/// `other`. Each line is indented for display.
 fn differing_lines(text: &str, other: &str) -> String {
     let mut others = other.lines();
     let lines = text.lines().filter(|line| others.next() != Some(line));

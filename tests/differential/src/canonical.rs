@@ -81,9 +81,9 @@ pub fn binary(sql: &str, answer: Answer) -> Answer {
     Answer { rows, ..Answer::default() }
 }
 
-/// Replaces every OID that varies between installations with one fixed value, in a binary OID or
-/// array of OIDs. Both consist of 32-bit words. The word -1 is left alone, because it is the length
-/// of a NULL element.
+/// Masks the OIDs that vary between installations, by replacing each with one fixed value. `bytes`
+/// is an OID or an array of OIDs in binary format, and so consists of 32-bit words. The word -1 is
+/// left alone, because it is the length of a NULL element.
 fn mask_unstable_oids(bytes: &mut [u8]) {
     for word in bytes.as_chunks_mut::<4>().0 {
         if (FIRST_UNSTABLE_OID..u32::MAX).contains(&u32::from_be_bytes(*word)) {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn canonical_answer_ignores_the_sign_only_of_a_nan() {
+    fn answer_comparison_ignores_the_sign_of_nan_but_not_of_other_floats() {
         let scalar = |value: f32| binary("", answer(700, &[value.to_bits()]));
         let array = |value: f64| {
             let header = [1, 1, 701, 2, 1, -1, 8].map(i32::to_be_bytes);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn canonical_answer_masks_unique_violation_keys_only_for_catalog_indexes() {
+    fn answer_comparison_ignores_oids_in_catalog_unique_violations() {
         let detail = |index: &str| {
             let error = Diagnostic {
                 code: UNIQUE_VIOLATION.to_owned(),

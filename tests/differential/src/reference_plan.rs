@@ -41,8 +41,8 @@ const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
 /// The highest acceptable percentage of queries that fail under the reference plan. Such a query
 /// checks nothing, and a higher percentage means that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
-/// A test of at least this many rounds fails if one of the targeted planner rules was never
-/// applied.
+/// The minimum number of rounds for the coverage check. A test with this many rounds fails unless
+/// the planner applied every targeted rule at least once.
 const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]

@@ -158,8 +158,8 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &[("source", &source), ("clone", &forks[0]), ("restore", &forks[1])]);
 }
 
-/// Records the expected `.out` file of each golden script that has none yet. Existing files are not
-/// touched; running the tests on the release checks them.
+/// Records the expected `.out` file of each golden script that has none yet. Existing files are
+/// left alone. To check them, run the tests against the release.
 async fn record_answers(release: &str) {
     let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
     let [node] = deployment.open(["node"]);

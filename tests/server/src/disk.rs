@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-/// The attempts to fill the disk. An allocation can fail because a running node takes some of the
-/// free space first.
+/// How many times the test tries to fill the disk. An allocation can fail because a running node
+/// takes some of the free space first.
 const FILL_TRIES: usize = 100;
 const LAST_STEP_BYTES: u64 = 1 << 20;
 

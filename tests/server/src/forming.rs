@@ -9,7 +9,8 @@ use crate::wait::poll;
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 
 /// Lengthens the election timeout and the lock leases, so that a machine stall of up to ten seconds
-/// causes no election and no lock expiry. For tests that need neither.
+/// causes no election and no lock expiry. Use it in tests that do not depend on elections or on
+/// lock expiry.
 pub fn stall_tolerant(options: Options) -> Options {
     options.with(&[
         "--min-election-timeout=1min",
@@ -18,8 +19,8 @@ pub fn stall_tolerant(options: Options) -> Options {
     ])
 }
 
-/// Starts `count` nodes that join the first. Waits until every journal has a leader and three
-/// voters, or `count` voters if that is fewer.
+/// Starts a cluster of `count` nodes, in which all later nodes join the first. Waits until every
+/// journal has a leader and three voters, or `count` voters if that is fewer.
 pub fn nodes(count: usize, options: &Options) -> Vec<Server> {
     nodes_of(vec![options.clone(); count], None)
 }

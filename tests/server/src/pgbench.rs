@@ -102,7 +102,8 @@ impl Pgbench {
         Pgbench { stop, good_runs, thread: Some(thread) }
     }
 
-    /// Waits until one more execution of pgbench has ended with commits and without an error.
+    /// Waits for the next successful execution of pgbench: one that commits transactions and ends
+    /// without an error.
     pub fn progress(&self) {
         let good = || self.good_runs.load(Ordering::Relaxed);
         let before = good();

@@ -32,8 +32,8 @@ pub fn roll_back(server: &mut Server, snapshot: &Path) {
     std::fs::rename(snapshot, server.data_directory()).expect("renamed");
 }
 
-/// Grows the journals without a commit. An adjudicator's ceiling is the durable upper bound on the
-/// timestamps that it may close, and a read above it appends a higher ceiling to the journal.
+/// Makes the journals grow without any commit. It runs reads above the adjudicators' ceilings, and
+/// each such read appends a higher ceiling to the journal.
 pub async fn raise_ceilings(server: &Server, times: usize) {
     let client = connect(server).await;
     for _ in 0..times {

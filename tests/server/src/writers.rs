@@ -34,8 +34,8 @@ pub struct Model {
     changed: HashMap<i64, Option<i64>>,
     /// Rows whose last write has an unknown outcome.
     in_doubt: BTreeSet<i64>,
-    /// The increments of row 0, which all writers share: first the acknowledged ones, then the ones
-    /// with an unknown outcome.
+    /// The increments of row 0, which all writers update. The first number covers the acknowledged
+    /// increments, and the second covers those with an unknown outcome.
     added: (i64, i64),
 }
 

@@ -95,9 +95,9 @@ pub fn quoted<'a>(
     Ok(Token { kind, keyword: None, text, start: start as u32, end: scanner.position as u32 })
 }
 
-/// Checks whether a string literal continues after its closing quote, that is, whether white space
-/// with a newline and then another quote follow. If so, returns the offset after that opening
-/// quote.
+/// Checks whether a string literal continues after its closing quote. It does if the quote is
+/// followed by white space that includes a newline, and then by another quote. Returns the offset
+/// after that second quote.
 fn continuation(scanner: &Scanner<'_>, mut position: usize) -> Option<usize> {
     let mut newline = false;
     loop {

@@ -119,9 +119,9 @@ impl Parser<'_> {
                 self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // Count an expression that is not an operator, AND or OR more heavily towards the limit
-            // on chain length, `MAX_CHAIN`. Cloning the syntax tree handles a chain of operators in
-            // a loop, but recurses for other expressions, so their chains must be shorter.
+            // Charge extra towards `MAX_CHAIN`, the limit on chain length, unless the expression is
+            // an operator, AND or OR. A chain of operators is cloned in a loop. Other chains are
+            // cloned recursively, so they must be shorter.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }

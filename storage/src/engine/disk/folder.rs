@@ -20,8 +20,9 @@ const KEYSPACES: &str = "keyspaces";
 const META_KEYSPACE: &str = "0";
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Prepares `folder` before fjall opens it: clears an unused folder, or rewrites the newest journal
-/// file and upgrades the options of a used one. Returns true if the folder holds no engine yet.
+/// Prepares `folder` before fjall opens it. An unused folder is cleared. In a used folder, the
+/// newest journal file is rewritten and the stored options are upgraded. Returns true if the folder
+/// holds no engine yet.
 pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
     // fjall creates its lock file before all other files, so a folder without it holds no engine.
     let lock = match File::options().read(true).write(true).open(folder.join(LOCK)) {

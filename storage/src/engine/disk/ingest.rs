@@ -12,16 +12,16 @@ use protocol::threshold::Threshold;
 use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
-/// An ingestion, which writes part of a sorted stream directly to an SSTable, ends once it has
-/// written this many bytes. Each ingestion becomes durable atomically.
+/// The size limit of one ingestion. An ingestion writes part of a sorted stream directly to an
+/// SSTable, and becomes durable atomically.
 const STREAM_BYTES: Threshold = Threshold::new(60 << 20, 16_384..=262_144);
 /// When level 0 of the LSM tree has this many sorted runs, bulk loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
 /// When level 0 of the LSM tree has this many sorted runs, batches are written to the memtable
 /// instead of being ingested as SSTables. At 30 runs, fjall would stop all writes.
 const RUNS_MAX: usize = 24;
-/// A batch of at least this many bytes is ingested directly as an SSTable even if it has few
-/// writes, provided that it has at least `WIDE_BATCH_WRITES` writes.
+/// A large batch is ingested directly as an SSTable even if it has comparatively few writes. It
+/// must have at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
 

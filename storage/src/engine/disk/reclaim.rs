@@ -11,8 +11,9 @@ use crate::engine::{KvEngine, Space};
 /// The largest tree that gets a full compaction. A full compaction holds up flushes and shutdown,
 /// so larger trees are left to leveled compaction.
 const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
-/// A full compaction runs only if there are at least this many bytes of garbage, and at least one
-/// byte of garbage for every [`BYTES_PER_GARBAGE_BYTE`] bytes of the LSM tree.
+/// The two conditions for a full compaction. The garbage must amount to at least
+/// `GARBAGE_BYTES_MIN` bytes, and to at least the LSM tree's size divided by
+/// [`BYTES_PER_GARBAGE_BYTE`].
 const GARBAGE_BYTES_MIN: u64 = 4 << 20;
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
 /// A key that lies outside all of storage's key spaces. Writing a deletion of this key makes an
@@ -34,9 +35,9 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Requests the compaction that was postponed while batches were being ingested as SSTables,
-    /// but only if no batch has been ingested since the previous call. Returns whether it should be
-    /// called again soon.
+    /// Requests the compaction that was postponed while batches were being ingested as SSTables. It
+    /// keeps postponing if another batch has been ingested since the previous call. Returns whether
+    /// it should be called again soon.
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();
         let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
@@ -66,9 +67,9 @@ impl DiskEngine {
             && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
             && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
         if is_due {
-            // Seal and flush the memtable again just before compacting. A compaction keeps every
-            // version that a snapshot from before the most recent sealing could read, so an earlier
-            // sealing would leave more garbage.
+            // Seal and flush the memtable again just before compacting, so that the compaction
+            // removes as much garbage as possible. A compaction keeps every version that a snapshot
+            // taken before the latest sealing could read.
             flush()?;
             self.tree.major_compact()?;
         }

@@ -140,8 +140,8 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
-/// A stream reads one key-value pair ahead for every this many pairs that it has already returned.
-/// A short scan therefore reads nothing extra.
+/// Limits how far a stream reads ahead: by one key-value pair per `SHOWN_PER_PAIR_AHEAD` pairs that
+/// it has already returned. A short scan therefore reads nothing extra.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
 const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
@@ -154,8 +154,8 @@ struct DiskPairs {
     /// How many of the pairs in `ahead` have already been returned to the caller.
     shown: usize,
     total: usize,
-    /// What follows the pairs that were read ahead into `ahead`: `Ok` for the end of the stream, or
-    /// the error that the read-ahead met. `None` if this is not known yet.
+    /// How the stream ends after the pairs in `ahead`: `Ok` for a normal end, or the error that
+    /// occurred while reading ahead. `None` if the end has not been reached yet.
     end: Option<Result<(), EngineError>>,
     corruption: Arc<CorruptionLatch>,
 }

@@ -1,5 +1,5 @@
-//! Starts a benchmark cluster that spans zones and regions and in which every node votes, and finds
-//! its shard leaders.
+//! Starts a benchmark cluster and finds its shard leaders. The cluster spans zones and regions, and
+//! every node votes.
 
 use std::path::Path;
 use std::process::Command;

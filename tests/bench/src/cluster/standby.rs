@@ -219,9 +219,9 @@ async fn follows(standby: &Server) -> Result<()> {
     waited.ok_or_else(|| format!("the standby does not follow:\n{}", standby.log()).into())
 }
 
-/// Promotes `nodes[1]` by a switchover or a failover, and swaps the two nodes. Returns, in
-/// milliseconds, the longest gap between acknowledged writes and the time window of the writes that
-/// were lost.
+/// Promotes `nodes[1]` by a switchover or a failover, and swaps the two nodes. Returns two
+/// durations in milliseconds: the longest gap between acknowledged writes, and the period whose
+/// writes were lost.
 async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> Result<(f64, f64)> {
     follows(&nodes[1]).await?;
     let promote = async {

@@ -21,13 +21,14 @@ pub const STRIPE_KEYS: i64 = 4_096;
 /// The number of stripes (blocks of adjacent keys) that [`Table::stripes`] tries. Keys in later
 /// stripes are free for other load.
 pub const STRIPES_TRIED: i64 = 100;
-/// How many commits are made to a key to find out its shard from the shards' commit counters. The
-/// number must stand out from the nodes' background commits.
+/// To find out which shard a key belongs to, the benchmark commits this many writes to the key, and
+/// then checks the shards' commit counters. The number must be large enough to stand out from the
+/// nodes' background commits.
 const PROBE_COMMITS: u64 = 3;
 /// A cluster that does not respond within this time counts as broken.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Fails if `work` exceeds its `expected` duration by [`ANSWER_LIMIT`].
+/// Runs `work` with a timeout: its `expected` duration plus [`ANSWER_LIMIT`].
 pub async fn bounded<T>(expected: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let done = tokio::time::timeout(expected + ANSWER_LIMIT, work).await;
     done.map_err(|_| format!("no answer in {ANSWER_LIMIT:?}"))?

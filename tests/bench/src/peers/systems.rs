@@ -35,7 +35,8 @@ pub trait AutomaticFailover: System {
     fn kill_write_target(&mut self);
 }
 
-/// A command for a client program that is killed after [`FAILOVER_LIMIT`].
+/// Builds a command that runs a client program with a timeout. The program is killed after
+/// [`FAILOVER_LIMIT`].
 pub fn bounded(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg(FAILOVER_LIMIT.as_secs().to_string()).arg(program);

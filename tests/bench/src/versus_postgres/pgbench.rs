@@ -108,8 +108,8 @@ impl<'a> Pgbench<'a> {
         };
         command.current_dir(&log);
         if clients == 1 {
-            // Log each transaction and time each statement only with one client. With many clients,
-            // the overhead would distort the result.
+            // Turn on the transaction log and the per-statement timing only if there is a single
+            // client. With many clients, their overhead would distort the result.
             command.args(["-r", "-l", "--log-prefix=run"]);
         }
         let before = target.processor_time()?;

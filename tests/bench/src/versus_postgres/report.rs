@@ -62,8 +62,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The CPU time per statement, in microseconds, over the benchmark rounds in which other load
-/// disturbed the machine least.
+/// The CPU time per statement, in microseconds. It covers only the quietest benchmark rounds, those
+/// with the least other load on the machine.
 struct Quiet {
     rounds: usize,
     exchange: f64,
@@ -234,11 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn benchmark_picks_least_disturbed_rounds_by_cpu_time_of_the_baseline_server() {
+    fn benchmark_picks_the_rounds_with_the_lowest_baseline_cpu_time() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
-        // Each pair describes one benchmark round: a CPU time that scales both databases' results,
-        // and the CPU time of the baseline server. The databases are fastest in the first round,
-        // but that round must not be chosen, because its baseline was slow.
+        // Each pair describes one benchmark round. The first number scales the CPU times of both
+        // databases, and the second is the CPU time of the baseline server. The databases are
+        // fastest in the first round, but that round must not be chosen, because its baseline was
+        // slow.
         for (micros, exchange) in [(10.0, 20.0), (30.0, 11.0), (50.0, 19.0), (40.0, 10.0)] {
             comparison.add(0, run(20.0 * micros));
             comparison.add(1, run(10.0 * micros));

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn migration_checker_finds_wrong_rows_and_allows_either_result_of_unknown_writes() {
+    fn migration_checker_reports_rows_that_no_write_explains() {
         let mut model = Model { idle: vec![(1, 5)], unknown: Vec::new(), last_id: 2 };
         model.end(Write { id: 2, before: None, after: Some(0) }, &Outcome::Unknown, &[]);
         let findings = |rows: &[[i64; 2]]| {

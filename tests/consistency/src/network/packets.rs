@@ -82,9 +82,9 @@ fn address(index: usize) -> Ipv4Addr {
 async fn switch(from: usize, devices: Devices, links: Links) {
     let clients = links.nodes();
     let lines: Vec<_> = (0..clients).map(|to| delay_line(devices.clone(), to)).collect();
-    // Each link counts how often it has been cut. This map holds, for each TCP connection, the
-    // count at the time of its SYN. If the link's count is higher later, the connection is reset.
-    // The number of ports bounds the map's size.
+    // This map detects TCP connections that were opened before their link was cut. Each link counts
+    // its cuts, and the map stores that count when a connection sends its SYN. If the link's count
+    // is higher later, the connection is reset. The number of ports bounds the map's size.
     let mut cuts_before = HashMap::new();
     let mut buffer = [0; PACKET_BYTES];
     loop {

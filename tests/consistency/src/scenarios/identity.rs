@@ -19,8 +19,8 @@ const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
-/// The number of extra nodes that join the cluster. Two would be enough to raise the number of
-/// voters to the next odd number. The scenario checks that the voters stay the same nevertheless.
+/// The number of extra nodes that join the cluster. With two more nodes, the number of voters could
+/// rise to the next odd number. The scenario checks that the voters do not change.
 pub(crate) const SURPLUS: usize = 2;
 /// How long the voters must stay unchanged after the extra nodes have joined.
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
@@ -36,8 +36,8 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(2);
 /// An extra wait for a certificate to expire, because it remains valid throughout its last second.
 const LAST_SECOND: Duration = Duration::from_secs(1);
 
-/// The victim is killed and restarts on an old copy of its data directory, and then on the current
-/// one.
+/// Kills the victim node, and restarts it with an old copy of its data directory, which it must
+/// refuse. Then restarts it with the current data directory.
 pub(super) fn old_data(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let directory = scenario.victim().server.data_directory();
     let (copy, kept) = (directory.with_extension("old"), directory.with_extension("true"));
@@ -75,9 +75,9 @@ fn snapshot(server: &Server, copy: &Path) -> Result<(), String> {
     copied.ok_or_else(|| "a data directory cannot be copied".to_owned())
 }
 
-/// The first node of another cluster takes the address of the killed victim node, and then tries to
-/// join this cluster. The foreign node's certificate comes from the same authority and is for node
-/// id 1. TLS therefore rejects it, unless the victim is node 1 too.
+/// Kills the victim node, and starts the first node of another cluster at the victim's address.
+/// This foreign node then tries to join the cluster under test. Its certificate comes from the same
+/// authority and is for node id 1. TLS therefore rejects it, unless the victim is node 1 too.
 pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         scenario.victim().server.kill();
@@ -104,8 +104,9 @@ pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
 }
 
 /// The victim node restarts with its certificate and an empty data directory, and must rejoin under
-/// a new id. The scenario then replaces it by a new node, because other faults look up a node's
-/// certificate by the node's id, and the victim's certificate still has its old id.
+/// a new id. Afterwards the scenario replaces the victim with a new node. This is needed because
+/// other faults look up certificates by node id, and the victim's certificate still names its old
+/// id.
 pub(super) fn wiped_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         let member = scenario.cluster.advertised(scenario.survivor());

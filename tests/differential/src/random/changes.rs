@@ -90,8 +90,8 @@ impl Runner<'_> {
         Ok(expected.error.is_some())
     }
 
-    /// Shortens a failing script: removes steps after the first `setup` ones, as long as the last
-    /// step still shows a difference.
+    /// Shortens a failing script by removing steps, as long as the last step still shows a
+    /// difference. The first `setup` steps are always kept.
     fn shrink(&self, mut steps: Vec<String>, setup: usize) -> Result<Vec<String>, String> {
         let mut chunk = steps.len().saturating_sub(setup + 1).next_power_of_two();
         while chunk > 0 {

@@ -34,9 +34,9 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
-    /// Makes some choices of the grammar once and for all. The rule named `list` has the names of
-    /// other rules as its alternatives. Each of those rules is reduced to one randomly picked
-    /// alternative.
+    /// Fixes some of the grammar's random choices, so that all later expansions choose alike. The
+    /// alternatives of the rule `list` name the rules to fix. Each of those rules keeps only one
+    /// randomly picked alternative.
     pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
         let rules = self.alternatives(list)?.to_vec();
         for rule in rules {
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sql_generator_placeholder_ending_in_equals_sign_expands_to_the_same_text_each_time() {
+    fn sql_generator_can_reuse_one_expansion_for_a_repeated_placeholder() {
         let grammar = Grammar::parse("x:\n  a // {y}\n", &[("y", "b")]);
         let all = |template| -> BTreeSet<String> {
             let expand = |seed| grammar.expand(template, &mut StdRng::seed_from_u64(seed));

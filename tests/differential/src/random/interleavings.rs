@@ -28,9 +28,9 @@ pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_LOCK_LEASE", "1min"),
     ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
 ];
-/// A test of at least this many episodes (short sequences of interleaved statements) also checks
-/// its own coverage. It fails if no statement waited for a lock, or if too many episodes ended
-/// early.
+/// The minimum number of episodes (short sequences of interleaved statements) for the coverage
+/// check. A test with this many episodes fails if no statement waited for a lock, or if too many
+/// episodes ended early.
 const EPISODES_FOR_A_SHARE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

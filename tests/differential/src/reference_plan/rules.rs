@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn explain_output_check_needs_all_required_words_and_no_forbidden_word() {
+    fn explain_output_is_checked_for_required_and_forbidden_words() {
         assert!(shows("Limit Scan", &["Limit", "!Sort"]));
         assert!(!shows("Limit Sort", &["Limit", "!Sort"]));
         assert!(!shows("Scan", &["Limit", "!Sort"]));

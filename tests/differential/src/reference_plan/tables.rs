@@ -52,8 +52,8 @@ impl Schema {
         let other = &types::OTHERS[in_turn(types::OTHERS.len())];
         let mixed = types::MIXED[in_turn(types::MIXED.len())];
         let (main, second) = if random.random_bool(0.2) { (other, mixed) } else { (mixed, other) };
-        // Use only a few types in each round, so that each pair of those types meets in many
-        // different queries.
+        // Use only a few types in each round, so that many different queries combine the same pair
+        // of types.
         let main_types = [(); 3].map(|()| pick_type(random, main));
         let mut schema = Schema::default();
         schema.require(types::DEFINITIONS.to_owned());

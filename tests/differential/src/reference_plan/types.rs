@@ -1,7 +1,9 @@
-//! The types of generated columns, in groups that can be compared with each other.
+//! The column types that the query generator uses. They are divided into groups, and the types
+//! within a group can be compared with each other.
 //!
-//! There are few values, so that joins find matches. They are edge cases on which types disagree:
-//! trailing blanks, letter case, signed zero, rounding, range limits and a daylight saving gap.
+//! Each type has few sample values, so that joins find matches. The values are edge cases on which
+//! types disagree: trailing blanks, letter case, signed zero, rounding, range limits and a daylight
+//! saving gap.
 
 pub struct Type {
     pub name: &'static str,
@@ -97,9 +99,9 @@ static DATES: Group = Group {
     ])
 };
 
-/// The group of comparable types for a `citext` column after GROUP BY or DISTINCT. It contains only
-/// `citext`. It is unspecified which of several values that differ only in case is returned, so the
-/// column must not be compared as a case-sensitive type.
+/// The types that a `citext` column may be compared with after GROUP BY or DISTINCT: only `citext`
+/// itself. If values differ only in case, SQL does not specify which of them is returned. So the
+/// column must not be compared with a case-sensitive type.
 pub static CASELESS: Group = group(&[CITEXT]);
 
 /// The groups that mix several types which convert to each other. A group that is listed more often

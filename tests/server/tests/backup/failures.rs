@@ -13,7 +13,7 @@ use crate::store::{SECRET, Store, options, quorate};
 use crate::{LIMIT, archived, refused, sql, start_refused, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_restore_reports_its_cause_prevents_node_start_and_can_be_resumed() {
+async fn failed_restore_blocks_node_startup_until_it_is_resumed() {
     let store = Store::directory();
     let mut target = Server::prepare(options());
     refused(store.run(&target, &["restore"]), 2, "there is no archive");
@@ -57,7 +57,7 @@ async fn failed_restore_reports_its_cause_prevents_node_start_and_can_be_resumed
 }
 
 #[test]
-fn s3_credentials_are_neither_fetched_by_default_nor_printed() {
+fn restore_does_not_fetch_s3_credentials_by_default_or_print_them() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("set");
     let own = format!("http://{}", listener.local_addr().expect("bound"));
@@ -76,7 +76,7 @@ fn s3_credentials_are_neither_fetched_by_default_nor_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unresponsive_backup_store_blocks_neither_start_commits_nor_shutdown() {
+async fn node_can_start_and_commit_and_stop_while_its_backup_store_hangs() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("s3://b/p?endpoint=http://{}", silent.local_addr().expect("bound"));
     let mut node = Server::start(options().with(&["--archive", &url]));
@@ -127,7 +127,7 @@ async fn fill_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_without_the_backup_directory_retain_journals_and_create_no_archive() {
+async fn backup_catches_up_after_its_directory_was_unavailable() {
     let (mut store, other) = (Store::directory(), Store::directory());
     let mut nodes =
         forming::nodes_of(vec![store.options(), store.options(), other.options()], None);
@@ -152,7 +152,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn full_backup_store_retains_the_journal_up_to_its_limit_then_leaves_a_gap() {
+    fn full_backup_store_delays_journal_trimming_only_up_to_a_limit() {
         tests::setup::as_root(fill_the_store);
     }
 }

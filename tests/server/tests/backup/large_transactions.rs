@@ -35,9 +35,9 @@ async fn restore_to_the_middle_of_a_large_commit_is_atomic() {
         tokio::join!(rows(&writer, "update t set round = 1"), watching);
     archived(&source).await;
     // Restore to two times during the large update. `last_old` is the time of the last read that
-    // did not see the update: only its staged rows, and perhaps its commit decision, exist then.
-    // `first_new` is the time of the first read that saw it, before its staged rows are converted
-    // into ordinary rows.
+    // did not see the update. At that time only its staged rows exist, and perhaps its commit
+    // decision. `first_new` is the time of the first read that saw the update. At that time its
+    // staged rows have not yet been converted into ordinary rows.
     for (time, expected) in
         [(last_old, &["1000|0", "1000|1000"][..]), (Some(first_new), &["1000|1000"])]
     {

@@ -34,8 +34,8 @@ fn status_when(server: &Server, condition: impl Fn(&Value) -> bool) -> Value {
     status
 }
 
-/// Waits until everything committed so far can be restored, and returns a time after it as `now()`
-/// prints it.
+/// Waits until everything committed so far can be restored. Returns a time after those commits, in
+/// the format of `now()`.
 async fn archived(server: &Server) -> String {
     let client = connect(server).await;
     let now = rows(&client, "select now()").await.remove(0);

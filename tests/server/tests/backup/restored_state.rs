@@ -9,7 +9,7 @@ use crate::store::{Store, options, quorate};
 use crate::{LIMIT, archived, sql, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_drops_locks_nodes_and_settings_and_keeps_counters_and_outcomes() {
+async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     let store = Store::directory();
     let source = Server::start(store.options());
     let second = forming::join(&source, vec![options()]).remove(0);

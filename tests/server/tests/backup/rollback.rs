@@ -7,7 +7,7 @@ use crate::store::{Store, options, quorate};
 use crate::{archived, sql, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_after_a_disk_rollback_without_lost_commits_is_complete_or_refused() {
+async fn backup_never_silently_omits_commits_after_a_disk_rollback() {
     let store = Store::directory();
     let mut source = Server::start(store.options());
     sql(&source, "create table t (id int primary key)").await;
@@ -23,10 +23,9 @@ async fn backup_after_a_disk_rollback_without_lost_commits_is_complete_or_refuse
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // Rolling the disk back does not always make the node's journal diverge from the archive. After
-    // a slow start, the node may have appended so many ceiling entries that its journal again
-    // contains the position that was archived last. In that case the backup continues, and must be
-    // complete.
+    // If the backup is still running, check that it is complete. A disk rollback does not always
+    // make the journal diverge from the archive. After a slow start, the node may have appended so
+    // many ceiling entries that its journal again contains the last archived position.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());

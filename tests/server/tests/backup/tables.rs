@@ -102,7 +102,7 @@ async fn table_restore_works_after_alter_truncate_rename_and_drop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_restore_keeps_only_compatible_user_types() {
+async fn table_restore_replaces_column_types_that_were_dropped_or_became_incompatible() {
     let store = Store::directory();
     let node = Server::start(store.options());
     let schema = "
@@ -127,7 +127,7 @@ async fn table_restore_keeps_only_compatible_user_types() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_restore_copies_rows_hidden_by_row_security_and_grants_no_access() {
+async fn table_restore_copies_rows_under_row_security_without_exposing_them() {
     let (store, keys) = (Store::directory(), TempDir::new().expect("a directory"));
     let key = keys.path().join("key").display().to_string();
     std::fs::write(&key, "0123456789abcdef-the-key-0123456789abcdef").expect("written");
@@ -174,10 +174,10 @@ async fn table_restore_from_another_archive_works_beyond_the_transaction_size_li
 async fn interrupted_table_restore_leaves_nothing() {
     let (store, scratch) = (Store::directory(), TempDir::new().expect("a directory"));
     let node = Server::start(forming::stall_tolerant(store.options()));
-    // Make the restore block while it copies the last row into the running cluster. The domain's
-    // check calls `pause`, and after the backup the test replaces `pause` with a version that
-    // blocks at the last row. The restore's temporary clone has the original version, and does not
-    // block.
+    // The test needs the restore to block while it copies the last row into the running cluster. So
+    // the domain's check calls the function `pause`. After the backup, the test redefines `pause`
+    // to block at the last row. The restore's temporary clone has the original definition, and does
+    // not block.
     let schema = "
         create function pause(int) returns bool language sql as 'select true';
         create domain slow as int check (pause(value));

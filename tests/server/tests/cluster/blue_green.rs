@@ -182,7 +182,7 @@ async fn blue_green_with_tls_keeps_blue_primary_after_a_failed_switch() {
 }
 
 #[test]
-fn blue_green_copies_options_and_refuses_to_switch_if_they_differ() {
+fn blue_green_switch_is_refused_if_node_options_differ() {
     let folder = TempDir::new().expect("a directory");
     let (of_blue, of_green) = (folder.path().join("blue.toml"), folder.path().join("green.toml"));
     std::fs::write(&of_blue, "concurrency = \"locking\"\ncache = \"32MiB\"").expect("writable");

@@ -260,7 +260,7 @@ async fn six_voters_survive_a_zone_loss_and_block_without_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn three_of_six_voters_serve_stale_reads_and_recover_without_loss() {
+async fn cluster_recovers_all_commits_after_losing_three_of_six_voters() {
     let mut servers = six_voters(2);
     bank::create(&servers[1]).await.expect("the bank tables are created");
     let lost = [0, 3, 5].map(|index| node_id(&servers[index]).to_string()).join(",");
@@ -334,8 +334,8 @@ async fn gateway_serves_through_a_storage_shard_split_and_replica_loss() {
     write(&client, "alter table t alter n type bigint").await;
     bank::create(&gateway).await.expect("the bank tables are created");
     let load = Load::start(&[&gateway], &Arc::new(AtomicU64::new(1))).await;
-    // Split the first storage shard in two under load, and kill the replica of the second shard
-    // that is nearest to the gateway.
+    // Under load, split the first storage shard in two. Also kill one replica of the second storage
+    // shard: the one nearest to the gateway.
     let [near, far] = [0, 2].map(|index| node_id(&storage[index]).to_string());
     let too_early = run_command(&gateway, &["node", "decommission", &near, &far, "--force"]);
     assert!(error(&too_early).contains("no reachable replica"), "{}", error(&too_early));

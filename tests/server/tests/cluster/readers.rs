@@ -13,7 +13,7 @@ async fn open(config: &Config) -> Client {
 }
 
 #[tokio::test]
-async fn read_only_listener_rejects_writes_and_drivers_that_need_writes_skip_it() {
+async fn read_only_listener_rejects_writes() {
     let options = Options::default().with(&["--reader-addr", "127.0.0.1:0", "--qp-max-age", "1s"]);
     let server = Server::start(options);
     let writer = connect(&server).await;
@@ -41,8 +41,8 @@ async fn read_only_listener_rejects_writes_and_drivers_that_need_writes_skip_it(
         ] {
             assert_eq!(failure(&reader, sql).await, code, "{sql}");
         }
-        // The two sessions move between query processors three times, so the reader moves at least
-        // once.
+        // Wait until the node's two sessions have moved between query processors three times in
+        // total. The read-only session has then moved at least once.
         wait_for_increase(&server, "quorate_session_moves_total", 3);
     }
     assert_eq!(rows(&writer, "select a, pg_is_in_recovery() from t").await, ["1|f"]);

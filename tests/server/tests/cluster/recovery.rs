@@ -34,7 +34,7 @@ async fn create_table(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn recover_from_one_voter_needs_confirmation_and_excludes_lost_nodes() {
+async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     create_table(&servers[2]).await;
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
@@ -71,8 +71,8 @@ async fn recover_from_learners_yields_a_consistent_snapshot() {
     let load = Load::start(&[&survivors[0]], &next).await;
     load.progress("before the loss", &[&first]).await;
     let seen = load.end_without_errors().await;
-    // Reading on the survivor advances its watermark past these commits, so the recovery must keep
-    // them.
+    // Read on the surviving node, which advances its watermark past the commits in `seen`. The
+    // recovery must then keep those commits.
     assert_eq!(bank::violations(&survivors[1], &seen).await, [""; 0]);
     let load = Load::start(&[&first], &next).await;
     load.progress("until the loss", &[&first]).await;

@@ -76,7 +76,7 @@ async fn first_node_rejoins_without_join_option_after_wipe_or_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wiped_node_that_took_writes_as_a_new_cluster_keeps_them_instead_of_rejoining() {
+async fn wiped_node_does_not_rejoin_if_it_has_accepted_new_writes() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[1].signal(Signal::STOP);
@@ -181,7 +181,7 @@ async fn nodes_with_own_certificates_rejoin_under_new_ids_after_corruption_and_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rejoin_by_certificate_is_refused_at_another_address_or_if_revoked_or_decommissioned() {
+async fn moved_revoked_or_decommissioned_node_cannot_rejoin_by_certificate() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");
     let ca = ca_directory.path();
     let mut servers = three_with_certificates(ca).await;

@@ -189,7 +189,7 @@ async fn rollout_upgrades_three_cluster_groups_under_load_and_rolls_back_a_broke
 }
 
 #[test]
-fn rollout_holds_the_cluster_version_until_the_policy_finalizes() {
+fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
     let folder = TempDir::new().expect("a directory");
     let mut node = Server::start(Options { adjudicators: Some(1), ..Options::secure() });
     node.kill();

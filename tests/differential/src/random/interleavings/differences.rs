@@ -6,8 +6,8 @@ use super::round::Waiter;
 use super::schedule::{Schedule, Step};
 use super::sessions::Status;
 
-/// A generated statement that contains this SQL comment may meet its errors and lock waits in any
-/// order, so the two servers need not stop at the same one.
+/// An SQL comment that marks a generated statement whose errors and lock waits can occur in any
+/// order. The two servers need not stop at the same error or wait.
 const ANY_ORDER: &str = "/* any order */";
 
 /// A step on which the servers disagree.

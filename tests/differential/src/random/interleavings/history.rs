@@ -3,9 +3,9 @@
 use super::schedule::Step;
 use crate::wire::Answer;
 
-/// The prefix of an SQL comment in a generated statement. That comment gives the amount that the
-/// statement adds to a counter column in each row that it changes, so that the test can compute the
-/// expected total.
+/// The prefix of an SQL comment in a generated statement. The comment says how much the statement
+/// adds to the counter column of each changed row. The test computes the expected total from these
+/// amounts.
 const ADDS: &str = "/* adds ";
 
 #[derive(Clone, Default)]
@@ -18,8 +18,8 @@ pub struct Transaction {
     /// declared a cursor.
     pub commits_before_cursor: usize,
     added: i64,
-    /// The name of each savepoint, and how much the transaction had added to the test's counters
-    /// (`added`) when the savepoint was set.
+    /// The transaction's savepoints. Each has its name, and the value that `added` had when it was
+    /// set. `added` is the amount that the transaction has added to the test's counters.
     savepoints: Vec<(String, i64)>,
 }
 

@@ -154,8 +154,8 @@ impl Round<'_> {
         others.find(is_open).map(|session| Step { session, sql: "commit".to_owned() })
     }
 
-    /// Sends a step to the servers, and waits until it finishes or blocks. Returns the step's
-    /// session if its transaction has ended.
+    /// Sends a step to the servers, and waits until it finishes or blocks. If the step ended its
+    /// session's transaction, returns the index of that session.
     fn start(&mut self, step: Step) -> Result<Option<usize>, Stop> {
         self.report.steps += 1;
         self.quorate.send(step.session, &step.sql)?;
@@ -182,7 +182,8 @@ impl Round<'_> {
     }
 
     /// Collects the result of the statement that was waiting for a lock, if that statement has now
-    /// finished. Returns the index of its session if its transaction has ended too.
+    /// finished. If the statement also ended its session's transaction, returns the index of that
+    /// session.
     fn resume(&mut self) -> Result<Option<usize>, Stop> {
         let Some(Waiter { step, commits_before }) = self.waiter.clone() else { return Ok(None) };
         if replaces_rows(&self.history.commits[commits_before..].concat()) {
@@ -224,9 +225,9 @@ impl Round<'_> {
         self.fail_on_both(step.session, &postgres, quorate)
     }
 
-    /// Called after the servers have differed in a known and accepted way. Makes the statement fail
-    /// on both servers, so that they stay in the same state and the remaining steps can run. If the
-    /// statement has already succeeded on one server, the remaining steps of this episode are
+    /// Makes a statement fail on both servers, after they have differed on it in a known and
+    /// accepted way. The servers then stay in the same state, so the remaining steps can run. If
+    /// the statement has already succeeded on one server, the remaining steps of this episode are
     /// skipped.
     fn fail_on_both(
         &mut self,
@@ -249,7 +250,8 @@ impl Round<'_> {
         })
     }
 
-    /// Records the answer to a step. Returns the step's session if its transaction has ended.
+    /// Records the server's answer to a step. If the step ended its session's transaction, returns
+    /// the index of that session.
     fn finish(&mut self, step: &Step, answer: &Answer) -> Option<usize> {
         self.history.record(step, answer);
         if answer.state == b'I' {

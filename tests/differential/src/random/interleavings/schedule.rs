@@ -15,12 +15,11 @@ const FOLDER: &str = "tests/differential/interleavings";
 const TOPICS: [&str; 6] =
     ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
-/// The maximum number of statement sequences that other sessions run during the main transaction of
-/// a generated schedule. With more, the main transaction would usually fail early.
+/// The maximum number of interfering scripts: statement sequences that other sessions run during
+/// the main transaction. With more of them, the main transaction would usually fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// A generated statement that contains this SQL comment runs in a third session: neither the
-/// session of the main transaction, nor the session that runs the rest of the statement's own
-/// script.
+/// An SQL comment that makes a generated statement run in a third session. That session runs
+/// neither the main transaction nor the other statements of the same script.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -56,7 +56,7 @@ const REGION_B: &str = "--locality region=b,zone=a";
 const HOMES: [&str; 2] = ["with (home_region = 'a')", "with (home_region = 'b')"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cut_region_link_is_relayed_through_the_witness() {
+async fn witness_relays_traffic_when_a_link_between_regions_is_cut() {
     let witness = "--locality region=c,zone=a --role witness";
     assert_writes_survive(
         [REGION_A, REGION_B, witness],
@@ -67,7 +67,7 @@ async fn cut_region_link_is_relayed_through_the_witness() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cut_region_link_is_relayed_through_a_third_region() {
+async fn third_region_relays_traffic_when_a_link_between_regions_is_cut() {
     let third = "--locality region=c,zone=a";
     assert_writes_survive(
         [REGION_A, REGION_B, third],
@@ -78,7 +78,7 @@ async fn cut_region_link_is_relayed_through_a_third_region() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cut_zone_link_is_relayed_through_a_third_zone() {
+async fn third_zone_relays_traffic_when_a_link_between_zones_is_cut() {
     let zones =
         ["--locality region=a,zone=a", "--locality region=a,zone=b", "--locality region=a,zone=c"];
     assert_writes_survive(zones, ["", ""], &[Fault::Silent]).await;

@@ -69,8 +69,8 @@ async fn cluster_with(first: Options, others: Options) -> (Vec<Server>, Client) 
     (servers, client)
 }
 
-/// Inserts rows until the second node reports that the leader of every journal satisfies
-/// `is_wanted`. Then inserts one more row.
+/// Inserts rows until every journal has a leader that satisfies `is_wanted`, according to the
+/// second node. Then inserts one more row.
 async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64) -> bool) {
     let insert = "insert into t select coalesce(max(id), 0) + 1 from t on conflict do nothing";
     let write = || async {

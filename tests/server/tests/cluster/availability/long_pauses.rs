@@ -1,10 +1,11 @@
-//! A node is paused beyond every lease during loads, rewrites and index builds, while another node
-//! restarts.
+//! Pauses a node during bulk loads, table rewrites and index builds, for longer than any lease
+//! lasts. Meanwhile another node restarts.
 //!
-//! Each change must be fully applied if it was acknowledged, absent if it was rejected, and one of
-//! the two otherwise. The nodes run with tiny thresholds, so even a few rows are committed ahead or
-//! staged, and leases are short. `SILENCE_ROUNDS` sets the number of pauses, and `SEED` chooses the
-//! thresholds, the nodes and the statements that each pause interrupts.
+//! An acknowledged change must be fully applied, and a rejected change must be absent. A change
+//! with an unknown outcome must be either fully applied or absent. The nodes run with tiny
+//! thresholds, so even a few rows are committed ahead or staged, and leases are short.
+//! `SILENCE_ROUNDS` sets the number of pauses, and `SEED` chooses the thresholds, the nodes and the
+//! statements that each pause interrupts.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ use tokio_postgres::Client;
 
 use super::{LIMIT, retry};
 
-/// How long a node is paused. This is longer than every lease, and longer than the delay after
-/// which the data left behind by an abandoned schema change is deleted.
+/// How long a node is paused. The pause outlasts every lease. It also outlasts the cleanup delay
+/// for the leftover data of an abandoned schema change.
 const PAUSE: Duration = Duration::from_secs(9);
 const MODES: [&str; 2] = ["optimistic", "locking"];
 
@@ -108,8 +109,9 @@ impl Change {
             let code = sqlstate(&error);
             let is_expected = ["08", "40", "55", "57", "72"].contains(&&code[..2]);
             assert!(is_expected || error.is_closed(), "{sql}: {error:?}");
-            // If the change is a single statement, even 40001 leaves its outcome unknown, because
-            // another node may complete its background job.
+            // Decide whether the change certainly failed. For a single-statement change, even a
+            // 40001 error leaves the outcome unknown, because another node may complete the
+            // change's background job.
             let is_refused = !is_last || code == "40001" && self.statements.len() > 1;
             self.outcome = if is_refused { Outcome::Refused } else { Outcome::Unknown };
             // The rollback fails only if the session has ended, which also releases its locks.
@@ -169,8 +171,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     let restarted = (paused + random.random_range(1..nodes.len())) % nodes.len();
     let mut changes = prepare(&nodes[paused], round).await;
 
-    // Before the node is paused, execute the first `begun` statements of each schema change. Record
-    // in `interrupted` how many statements each change will have sent by the end of the pause.
+    // Start each schema change before the node is paused, by running its first `begun` statements.
+    // `interrupted` records how many statements each change will have sent by the end of the pause.
     let mut interrupted = Vec::new();
     for change in &mut changes {
         let count = change.statements.len();

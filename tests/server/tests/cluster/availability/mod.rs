@@ -21,7 +21,8 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
     assert!(poll(LIMIT, || condition().then_some(())).is_some(), "timed out: {what}");
 }
 
-/// Runs an idempotent statement until it succeeds; only errors of a changing cluster are retried.
+/// Retries an idempotent statement until it succeeds. The only errors allowed are 40001, 57P03 and
+/// 08007, which a change in the cluster can cause.
 async fn retry(client: &Client, sql: &str) {
     let attempt = || async {
         let Err(error) = client.batch_execute(sql).await else { return Some(()) };

@@ -79,11 +79,11 @@ async fn lose_quorum(isolation: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_without_quorum_reports_it_and_cancels_statements_with_query_processor_threads() {
+async fn statements_can_be_cancelled_after_quorum_loss_in_threaded_query_processors() {
     lose_quorum("thread").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_without_quorum_reports_it_and_cancels_statements_with_query_processor_processes() {
+async fn statements_can_be_cancelled_after_quorum_loss_in_child_process_query_processors() {
     lose_quorum("process").await;
 }

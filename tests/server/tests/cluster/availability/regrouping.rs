@@ -12,8 +12,8 @@ fn journal_leaders_move_to_one_node_after_separate_elections() {
     // cause elections that spread the leaders over the nodes again.
     let options = Options::adjudicators(8).with(&["--min-election-timeout=3s"]);
     let servers = forming::nodes(3, &options);
-    // Freeze the leader. Its followers campaign after random timeouts, so different journals elect
-    // different nodes.
+    // Freeze the node that leads the journals. Its followers campaign after random timeouts, so
+    // different journals elect different nodes.
     servers[0].signal(Signal::STOP);
     until("one node leads all journals", || {
         let leaders = forming::leaders(&servers[1]);
