@@ -23,8 +23,8 @@ use crate::tiers::{self, Tier};
 type Outcome = Result<(), String>;
 
 const LOWEST_PRIORITY: i32 = 19;
-/// Selects the areas of the differential tests that run a second time with `--tiny-thresholds`, so
-/// that small inputs take the code paths for large data.
+/// Selects the areas of the differential tests that are run a second time, with
+/// `--tiny-thresholds`. That option makes small inputs take the code paths for large data.
 const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
 
 /// The options that select what to run instead of the default (base) tier of tests.

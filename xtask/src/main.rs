@@ -68,8 +68,8 @@ enum Task {
     Bench(bench::Benchmark),
 }
 
-/// Regenerates the SQL reference pages by running the test that compares them with the tables of
-/// built-in functions. With `UPDATE_SQL_REFERENCE` set, that test rewrites the pages instead.
+/// Regenerates the SQL reference pages. It runs the test that normally compares the pages with the
+/// tables of built-in functions. With `UPDATE_SQL_REFERENCE` set, that test rewrites the pages.
 fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
     tests.args(["test", "--package", "ddl", "--test", "reference"]);

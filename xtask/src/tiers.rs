@@ -41,8 +41,9 @@ pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["orms", "deploy", "console"],
 ];
 
-/// The test suites of the `tests/run` script that no test tier (group of tests) names. `dumps` runs
-/// as part of `orms`, and `crates` and `applications` are left out because they take a long time.
+/// The test suites of the `tests/run` script that are not listed in any test tier (group of tests).
+/// `dumps` runs as part of `orms`. `crates` and `applications` are left out because they take a
+/// long time.
 pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
 
 /// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.

@@ -1,5 +1,5 @@
-//! Exports the simulator's seeded `getrandom` from this package's programs, so that libraries which
-//! look up that symbol at run time get it instead of the system's.
+//! Exports the simulator's seeded `getrandom` function from this package's programs. Libraries that
+//! look up `getrandom` at run time then find the seeded function instead of the system's.
 
 fn main() {
     println!("cargo:rustc-link-arg=-Wl,--export-dynamic-symbol=getrandom");

@@ -262,8 +262,8 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // When a new CA is created, the only other CA that stays trusted is the one that it
-        // replaces. Any older CA was already replaced by an earlier rotation.
+        // A new CA replaces the current one. Only these two stay trusted, because any older CA was
+        // already replaced by an earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),

@@ -81,8 +81,8 @@ impl LocalNode {
         if std::env::var_os(VARIABLE).is_some_and(|value| value == *named) {
             return Ok(None);
         }
-        // Omit the stored password for an explicit host. It may be sent only to the node's own
-        // address.
+        // If the user named a host, omit the stored password. The password may be sent only to the
+        // node's own address.
         let port = self.sql_target()?.port;
         Ok(Some(SqlTarget { host: host.to_owned(), port, password: None, ca_file: None }))
     }

@@ -24,14 +24,14 @@ use storage::{DiskEngine, DiskOptions};
 
 use crate::backup::{absolute, print_line};
 
-/// A running archiver (the task that writes the backup) advances the latest restorable time at
-/// least once in this many seconds. While the database is idle, the archive's idle interval is
-/// added to this time.
+/// The longest time, in seconds, that a running archiver (the task that writes the backup) takes to
+/// advance the latest restorable time. While the database is idle, the archive's idle interval is
+/// added to this limit.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// While the database is idle, its backup archive is extended only at a fixed interval. This is how
-/// much later than that interval an extension may come. The margin is needed because an idle
-/// archiver checks for work less often, and has to reconnect.
+/// The extra time allowed for the next update of an idle database's backup archive. Such an archive
+/// is updated only at a fixed interval. An update can be late, because an idle archiver checks for
+/// work less often, and has to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
@@ -155,18 +155,18 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// How many seconds the archiver (the task that writes the backup) is behind schedule. The result
-/// is the age of `latest`, the latest restorable time, minus the pause that the archiver may take
+/// How many seconds the archiver (the task that writes the backup) is behind schedule. `latest` is
+/// the latest restorable time. The result is its age, minus the pause that the archiver may take
 /// while the database is idle.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
     WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
-/// Whether the last edits of the archive's manifest may have been lost. That is suspected if the
-/// archive has data files which the manifest does not reference, and the latest restorable time is
-/// not advancing. A running backup also has such files, but only briefly, and it advances that
-/// time.
+/// Whether the last edits of the archive's manifest may have been lost. This is suspected if two
+/// signs occur together: the archive has data files that the manifest does not reference, and the
+/// latest restorable time is not advancing. A running backup also leaves unreferenced files, but
+/// only briefly, and it advances the restorable time.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
     // If the archive's manifest already records that data was lost, other code reports that loss
@@ -196,8 +196,8 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let location: Location = options.archive.as_deref().expect("clap requires it").parse()?;
     let key_file = absolute(options.archive_key_file.as_deref())?;
     let archive = Archive::connect(&location, key_file.as_deref())?;
-    // If the command is repeated after an interruption, restore to the timestamp that the first
-    // invocation chose, even if `--to` is a relative time.
+    // If this command repeats an interrupted one, reuse the timestamp that the interrupted command
+    // chose. Do so even if `--to` is a relative time.
     let is_same = |earlier: &Origin| {
         (earlier.method, &earlier.to, earlier.parent.cluster_id)
             == (method, &options.to, archive.cluster_id())
@@ -259,9 +259,12 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
     lock.open(&config, || Identity::new_cluster(&config))
 }
 
-/// Returns `true` if the directory holds an interrupted restore that can be resumed. That requires
-/// the same `pin`, the name under which a restore protects archive files from deletion. Otherwise
-/// deletes the rows that an earlier restore has left, and returns `false`.
+/// Returns `true` if the directory holds an interrupted restore that can be resumed. That restore
+/// must have used the same `pin`, the name under which a restore protects archive files from
+/// deletion.
+///
+/// If no restore can be resumed, deletes the rows that an earlier restore has left, and returns
+/// `false`.
 fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
     let Some(earlier) = Origin::read(path)? else { return Ok(false) };
     let storage = path.join("storage");

@@ -1,5 +1,5 @@
-//! `quorate rollout`, and its agent: the subcommand that a rollout runs on other hosts to inspect
-//! and restart their nodes.
+//! `quorate rollout` and its agent. The agent is a subcommand that a rollout runs on other hosts,
+//! to inspect and restart their nodes.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};

@@ -46,8 +46,9 @@ pub async fn run(options: SafeToStopOptions) -> Result<(), Exit> {
     }
 }
 
-/// Whether stopping node `own` now would cost the journal its quorum, and waiting could avoid that.
-/// Waiting does not help if the quorum is already lost, or if all voters are up.
+/// Whether node `own` should wait before it stops. That is the case if stopping now would cost the
+/// journal its quorum, and waiting could help. Waiting does not help if the quorum is already lost,
+/// or if all voters are up.
 fn is_needed(own: u64, voters: &[u64], reachable: &[u64]) -> bool {
     let up = voters.iter().filter(|voter| reachable.contains(voter)).count();
     voters.contains(&own) && up == voters.len() / 2 + 1 && up < voters.len()
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn safe_to_stop_refuses_only_when_others_are_down_and_quorum_is_minimal() {
+    fn voter_is_unsafe_to_stop_if_other_voters_are_down_and_the_quorum_needs_it() {
         assert!(is_needed(1, &[1, 2, 3], &[1, 2, 4]));
         assert!(is_needed(1, &[1, 2, 3, 4, 5, 6], &[1, 2, 3, 4]));
         assert!(!is_needed(1, &[1, 2, 3], &[1, 2, 3]));

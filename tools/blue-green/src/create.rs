@@ -62,8 +62,9 @@ pub struct CreateOptions {
     start_options: Vec<OsString>,
 }
 
-/// The contents of `GREEN_DIR.json`. With it, a repeated `create` reuses the same addresses, and
-/// refuses to start a directory that `create` did not make.
+/// The contents of `GREEN_DIR.json`, which `quorate blue-green create` writes. If the command is
+/// repeated, this record lets it reuse the same addresses, and refuse a data directory that it did
+/// not create.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     blue: String,
@@ -125,10 +126,10 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
         }
-        // Wait for each node to become ready, because the other nodes can join only after the first
-        // has copied the old (blue) cluster's rows. Skip the wait if other nodes already joined
-        // during an earlier `create`: in that case no node becomes ready until a quorum of them has
-        // started.
+        // Wait for each node to become ready before starting the next. The other nodes can join
+        // only after the first has copied the old (blue) cluster's rows. Skip the wait if other
+        // nodes already joined during an earlier `create`, because no node then becomes ready until
+        // a quorum of nodes has started.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -252,9 +253,9 @@ fn green_nodes(
         directory,
         log: PathBuf::new(),
     };
-    // Find the options that the user has set explicitly for the new (green) cluster. For these, the
-    // old (blue) cluster's values must not be passed as flags, because flags would override green's
-    // configuration file.
+    // Find the options that the user has set explicitly for the new (green) cluster. Do not copy
+    // these options from the old (blue) cluster: copied options are passed as flags, and would
+    // override green's configuration file.
     let of_green = read(&explicit).map_err(|reason| Exit::new(Code::Usage, reason))?;
     let is_given = |name: &str| {
         let mut flags = options.start_options.iter();

@@ -15,14 +15,14 @@ use topology::{Cluster, ClusterRole, Topology};
 use crate::survey::fetch;
 
 const POLL: Duration = Duration::from_millis(50);
-/// A fixed wait of two endpoint poll intervals. With release 0.2.0, endpoints do not report where
-/// they route writers and nodes do not keep such reports, so only this wait gives those endpoints
-/// time to reroute.
+/// A fixed wait that gives endpoints time to reroute writers. It lasts two of their poll intervals.
+/// It is needed for release 0.2.0, in which endpoints do not report where they route writers, and
+/// nodes do not keep such reports.
 const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
-/// Returns the replication epoch (a number that rises with each change of primary) in which the
-/// cluster `primary` is the primary. Fails unless all of its reachable SQL nodes report that it is
-/// the primary.
+/// Returns the current replication epoch of the cluster `primary`. The epoch is a number that rises
+/// with each change of primary. Fails unless all reachable SQL nodes of that cluster report that it
+/// is the primary.
 async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     let asked = primary.nodes.iter().map(|node| fetch::<Topology>(&node.http_addr, topology::PATH));
     let mut epoch = None;
@@ -38,8 +38,8 @@ async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
 }
 
 /// Finds an endpoint that does not yet route writers to the new primary, according to the reports
-/// that the nodes hold. One up-to-date report clears an endpoint, because other nodes may still
-/// hold older reports from it.
+/// that the nodes hold. An endpoint counts as rerouted if any one of its reports is up to date,
+/// because some nodes may still hold older reports from it.
 fn lagging(reports: Vec<EndpointReport>, primary: &str, epoch: u64) -> Option<String> {
     let mut follows: BTreeMap<String, bool> = BTreeMap::new();
     for report in reports {
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoint_counts_as_rerouted_once_any_node_has_its_report_of_the_new_primary() {
+    fn endpoint_counts_as_rerouted_after_reporting_the_new_primary_to_any_node() {
         let report = |id: &str, epoch, primary: &str| EndpointReport {
             id: id.to_owned(),
             epoch,

@@ -52,8 +52,8 @@ impl Side {
         })
     }
 
-    /// The cluster's active version, and the latest cluster version that the binaries of all its
-    /// nodes support.
+    /// Returns the active cluster version, and the latest cluster version that every node's binary
+    /// supports.
     pub fn versions(&self) -> Option<(u32, u32)> {
         let versions =
             || self.nodes.iter().flatten().filter_map(|one| one.cluster_version.as_ref());

@@ -62,8 +62,8 @@ pub async fn of_cluster(cluster: &Cluster, read: ReadOptions) -> Result<Vec<Opti
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// Lists the differences in start options between the old (blue) and the new (green) cluster that
-/// forbid making green the primary.
+/// Compares the start options of the old (blue) and the new (green) cluster, and lists the
+/// differences that prevent green from becoming the primary.
 pub async fn violations(survey: &Survey, allowed: &[String], read: ReadOptions) -> Vec<String> {
     // Skip the comparison if a node is unreachable, because the health check already reports that.
     if survey.blue.nodes.iter().chain(&survey.green.nodes).any(Result::is_err) {

@@ -92,9 +92,11 @@ fn is_writer(cluster: &Cluster) -> bool {
     matches!(cluster.role, ClusterRole::Primary | ClusterRole::Switching)
 }
 
-/// Finds the cluster in `topology` that `data_dir` belongs to. The directory may be a default
-/// (`is_named` is false) that does not exist on this host. In that case, returns the primary or
-/// standby that is paired with the cluster whose node served `topology`.
+/// Finds the cluster in `topology` that `data_dir` belongs to.
+///
+/// If the user did not name the directory (`is_named` is false), it may not exist on this host. The
+/// result is then a cluster other than the one that served `topology`: the primary, or else the
+/// only other cluster.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,

@@ -44,10 +44,11 @@ pub trait Host: Send + Sync {
     /// The host names that the process was configured with.
     fn host_names(&self) -> &[String];
 
-    /// Fetches the report of every node that answers within about a second, paired with its node
-    /// id. The report of the node that serves the console comes first. For each node, `known` gives
-    /// the sampling interval of the newest metrics sample that the caller already has; the node's
-    /// report contains only later samples.
+    /// Fetches a report from every node that answers within about a second, and returns each report
+    /// with its node's id. The node that serves the console comes first.
+    ///
+    /// A report contains only the metrics samples that the caller lacks. For each node, `known`
+    /// gives the sampling interval of the caller's newest sample.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
     /// Opens a connection to the gateway of `node`, ready for the startup message. The node's

@@ -48,8 +48,8 @@ impl Drop for Entry {
 pub struct Sessions(Mutex<HashMap<Uuid, Entry>>);
 
 impl Sessions {
-    /// Adds a session and returns its token. If the session limit is reached, first evicts the
-    /// least recently used session of the role that has the most sessions.
+    /// Adds a session and returns its token. If the session limit is reached, one session is
+    /// evicted first. The role with the most sessions loses its least recently used one.
     pub fn insert(&self, session: Session, now: Instant) -> Uuid {
         let mut entries = self.0.lock();
         if entries.len() == MAXIMUM_SESSIONS {

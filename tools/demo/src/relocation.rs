@@ -47,8 +47,9 @@ pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
     }
 }
 
-/// The running nodes that the shell could move to, with their HTTP addresses, the preferred one
-/// first. `None` if the shell need not move, or if no node is running.
+/// Lists the running nodes that the shell could reconnect to, with their HTTP addresses. The
+/// preferred node comes first. Returns `None` if the shell can stay on its node, or if no node is
+/// running.
 fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     let preferred = nodes.shell_node;
     if !nodes.shell_must_move && nodes.is_running(preferred) {

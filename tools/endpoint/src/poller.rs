@@ -178,7 +178,8 @@ impl Poller {
     }
 }
 
-/// The current error of each polled address, remembered so that it is logged only once.
+/// The current error of each polled address. It is remembered so that each error is logged only
+/// once.
 #[derive(Default)]
 struct Problems(HashMap<String, String>);
 
@@ -216,8 +217,8 @@ async fn poll_forever(mut client: NodeClient, results: mpsc::Sender<Polled>) {
     }
 }
 
-/// The id of the global database (a primary and its standbys) that all answering seed nodes report.
-/// Fails if they disagree, and returns `None` if none answered.
+/// Returns the id of the global database (a primary and its standbys), as the seed nodes report it.
+/// Fails if the seed nodes disagree. Returns `None` if none of them answered.
 fn common_global_id(polled: &[Polled]) -> Result<Option<String>, Error> {
     let mut ids =
         polled.iter().filter_map(|(seed, result)| Some((seed, &result.as_ref().ok()?.global_id)));

@@ -28,8 +28,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The most packets that a client sends before it authenticates: a GSSENCRequest, an SSLRequest and
 /// the startup message.
 const MAXIMUM_PACKETS: usize = 3;
-/// The number of connections beyond the connection limit that are still accepted, only to send them
-/// error 53300 or to forward a cancel request. Any further connections are closed.
+/// How many connections are accepted beyond the connection limit. They are used only to send error
+/// 53300 or to forward a cancel request. Any further connections are closed.
 const MAXIMUM_OVERFLOW: usize = 128;
 /// TCP keepalive settings with which a dead peer is noticed after about a minute, as on the nodes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);

@@ -63,8 +63,8 @@ struct Target {
     is_seed: bool,
     report: Option<Report>,
     /// The times of the first and the last failed poll since the node last answered. The node's
-    /// downtime is measured between these two times, not up to the present, so that a pause of the
-    /// endpoint's own process does not count as downtime.
+    /// downtime is the span between the two. It is not measured up to the present, because a pause
+    /// of the endpoint's own process would then count as downtime.
     failing: Option<(Instant, Instant)>,
 }
 
@@ -82,11 +82,12 @@ pub(crate) struct Router {
     global_id: String,
     preferences: Preferences,
     members: Members,
-    /// The ids of all clusters that have answered a poll as part of the current database, or of a
-    /// database from whose backup it was restored.
+    /// The ids of all clusters that have answered a poll as members of the current database. If
+    /// that database was restored from a backup, the clusters of the original database are
+    /// included.
     clusters: BTreeSet<String>,
-    /// The known members of each earlier database that a restore from backup has replaced, keyed by
-    /// that database's id.
+    /// The known members of databases that were replaced by a restore from backup. The key is the
+    /// id of the replaced database.
     replaced: BTreeMap<String, Members>,
     targets: BTreeMap<String, Target>,
 }

@@ -60,10 +60,10 @@ impl Routes {
         self.backends.get(service).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether an open connection to `backend` may stay open. `epoch` is the replication epoch,
-    /// which rises with each change of primary, at the time when the connection was routed. A node
-    /// that merely stops getting new connections keeps its open ones, so that a drain or an
-    /// abandoned switchover interrupts no transaction.
+    /// Whether an open connection to `backend` may stay open. `epoch` is the replication epoch in
+    /// which the connection was routed; the epoch rises with each change of primary. A node that
+    /// merely stops getting new connections keeps its open ones, so that a drain or an abandoned
+    /// switchover interrupts no transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

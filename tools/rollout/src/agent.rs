@@ -146,9 +146,9 @@ impl<A: NodeApi> Agent<A> {
 
     fn process(&self, data_dir: &Path) -> Result<Option<Process>, String> {
         let holder = process::lock_holder(data_dir);
-        // If the agent started this process, report the binary that the agent recorded at that
-        // time. That binary may be a script that has since executed another file, in which case
-        // `/proc` would show the wrong one.
+        // If the agent started this process, report the binary that the agent recorded at the
+        // start. `/proc` could show the wrong file, because the binary may be a script that has
+        // since executed another program.
         if let Some((spawned, binary)) = spawned(data_dir)?
             && process::is_alive(spawned.process)
             && holder.is_none_or(|holder| holder == spawned.process)

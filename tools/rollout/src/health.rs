@@ -28,7 +28,7 @@ pub fn of_status(status: &Status) -> Option<String> {
     (condition != "healthy").then(|| format!("the storage of node {id} is {condition}"))
 }
 
-/// Describes the first problem with the cluster's health that one node's `status` shows, if any. A
+/// Describes the first cluster health problem that appears in one node's `status`, if any. A
 /// drained node counts as a problem, unless it is the node `exempt`.
 pub fn of_peers(status: &Status, max_journal_lag: u64, exempt: Option<u32>) -> Option<String> {
     for peer in &status.nodes {

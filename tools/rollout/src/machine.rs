@@ -130,12 +130,12 @@ impl Rollout {
         (0..self.clusters.len()).filter(|at| wanted(&self.clusters[*at].progress)).collect()
     }
 
-    /// The index of the first unfinished ring (a group of clusters that are upgraded together), and
-    /// the indexes of its unfinished clusters.
+    /// Returns the index of the first unfinished ring (a group of clusters that are upgraded
+    /// together), and the indexes of that ring's unfinished clusters.
     ///
-    /// If a node is in the middle of its upgrade, its ring is returned instead, so that the node
-    /// returns to service first. An earlier ring can be unfinished too, if its clusters or the
-    /// policy changed while the rollout was interrupted.
+    /// If a node is in the middle of its upgrade, this returns that node's ring instead, so that
+    /// the node returns to service first. The two rings can differ if the clusters or the policy
+    /// changed while the rollout was interrupted.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));
@@ -204,9 +204,9 @@ impl Rollout {
                 None => {}
             }
         }
-        // If a node is in the middle of its upgrade, continue with its cluster even while another
-        // cluster is unhealthy, so that the node returns to service. Start on the next node only
-        // when the ring's upgraded clusters are all healthy.
+        // If a node is in the middle of its upgrade, continue with that node's cluster, so that the
+        // node returns to service. Do so even if another cluster is unhealthy. Begin upgrading
+        // another node only when all upgraded clusters of the ring (upgrade group) are healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {

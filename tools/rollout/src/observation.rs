@@ -195,7 +195,7 @@ pub struct ClusterView {
     /// The observed state of each node, in the order in which the policy file lists the nodes. An
     /// error means that the rollout agent on the node's host failed.
     pub nodes: Vec<Result<Observation, String>>,
-    /// If the health check command that the rollout policy configures has failed, the reason.
+    /// Why the policy's health check command failed, or `None` if it did not fail.
     pub check_failure: Option<String>,
 }
 

@@ -23,8 +23,8 @@ pub enum Class {
     /// Green may become the primary only if both clusters have the same value.
     Mode,
     /// The option is a limit. A blue-green upgrade copies it from the old (blue) cluster to the new
-    /// (green) one. Before clients switch to green, its limit must be at least as high as blue's,
-    /// and must be set explicitly if blue's is.
+    /// (green) one. Clients may switch to green only if green's limit is at least as high as
+    /// blue's. If blue's limit is set explicitly, green's must be set explicitly too.
     Limit(Unit),
 }
 
@@ -86,8 +86,8 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("share", Class::Own),
     ("sql-addr", Class::Own),
     ("standby-of", Class::Own),
-    // A blue-green upgrade does not copy the node tags to the new (green) cluster. Otherwise an
-    // endpoint would send clients that ask for those tags to green before green becomes the
+    // A blue-green upgrade does not copy the node tags to the new (green) cluster. Clients can ask
+    // an endpoint for a node with a given tag, and must not be sent to green before it becomes the
     // primary.
     ("tags", Class::Own),
     // A blue-green upgrade does not copy the options below to the new cluster. Either `quorate
@@ -124,8 +124,8 @@ pub struct Value {
     pub is_set: bool,
 }
 
-/// The start options of one node that a blue-green upgrade copies to the new cluster, keyed by
-/// name. An option is absent if the node's binary does not support it.
+/// The start options of one node, keyed by name. Only options that a blue-green upgrade copies to
+/// the new cluster are included. An option is absent if the node's binary does not support it.
 pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
@@ -165,8 +165,8 @@ pub fn default_statement_memory(query_memory: u64) -> u64 {
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether option `name` has compatible values on a node of the old (blue) cluster and a node of
-/// the new (green) cluster, so that the green node may take over the blue node's clients.
+/// Whether option `name` permits a node of the new (green) cluster to take over the clients of a
+/// node of the old (blue) cluster. This requires the two nodes' values to be compatible.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
@@ -182,9 +182,10 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     }
 }
 
-/// Lists the differences in start options between the old (blue) and the new (green) cluster that
-/// forbid making green the primary. The options in `allowed` are ignored. For each other option,
-/// every node must have a counterpart with a compatible value in the other cluster.
+/// Compares the start options of the old (blue) and the new (green) cluster, and lists the
+/// differences that prevent green from becoming the primary. The options in `allowed` are ignored.
+/// For each other option, every node must have a counterpart in the other cluster whose value is
+/// compatible.
 pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
     if blue.is_empty() || green.is_empty() {
         return Vec::new();
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn blue_green_switch_is_refused_for_a_different_concurrency_mode_or_a_lower_or_unset_limit() {
+    fn blue_green_switch_is_refused_if_start_options_are_incompatible() {
         for (name, blue, green, is_refused) in [
             ("concurrency", "locking", "[optimistic]", true),
             ("concurrency", "[optimistic]", "locking", true),

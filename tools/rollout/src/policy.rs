@@ -31,9 +31,9 @@ pub enum PolicyError {
 #[derive(Clone, Debug)]
 pub struct Policy {
     pub binary: Option<PathBuf>,
-    /// Whether to finalize the new cluster version on all clusters at the end of the rollout. That
-    /// happens once the last group of clusters (ring) has stayed healthy for its observation period
-    /// (bake time).
+    /// Whether to finalize the new cluster version on all clusters at the end of the rollout. The
+    /// rollout ends when its last group of clusters has stayed healthy for the configured
+    /// observation period.
     pub finalize: bool,
     pub gates: Gates,
     pub rings: Vec<Ring>,
@@ -93,16 +93,17 @@ pub struct Gates {
     /// How long the cluster may be unhealthy while no node is being restarted.
     #[serde(deserialize_with = "file::duration")]
     pub grace: Duration,
-    /// The interval between health checks while the rollout waits for a maintenance window, or for
-    /// the end of the bake time (the period for which an upgraded cluster is watched).
+    /// The interval between health checks while the rollout is waiting. It waits for a maintenance
+    /// window, or for the end of the bake time (the period for which an upgraded cluster is
+    /// watched).
     #[serde(deserialize_with = "file::duration")]
     pub interval: Duration,
     #[serde(deserialize_with = "file::duration")]
     pub max_standby_lag: Duration,
     /// The largest allowed lag of a journal member, in entries.
     pub max_journal_lag: u64,
-    /// The allowed number of process exits, query processor crashes and session panics on the
-    /// upgraded nodes of a cluster.
+    /// The maximum number of crashes that a cluster's upgraded nodes may have in total. Process
+    /// exits, query processor crashes and session panics all count.
     pub max_crashes: u64,
     #[serde(deserialize_with = "file::command")]
     pub check: Option<Vec<String>>,

@@ -25,8 +25,8 @@ use crate::{files, preflight};
 
 /// The interval between observations while a node is being upgraded.
 const POLL: Duration = Duration::from_millis(100);
-/// The maximum number of printed messages that the runner remembers in order not to print them
-/// again.
+/// The runner remembers printed messages, so that it does not print them again. This is the maximum
+/// number that it remembers.
 const MAXIMUM_SHOWN: usize = 1_000;
 
 pub struct Options {
@@ -156,8 +156,8 @@ impl<A: NodeApi> Runner<'_, A> {
         Ok(progress)
     }
 
-    /// Runs the checks before an abort. Unlike a rollout, an abort does not need the new binary, or
-    /// access to the clusters that it does not roll back.
+    /// Runs the checks that precede an abort. Unlike a rollout, an abort does not need the new
+    /// binary. It also needs access only to the clusters that it rolls back.
     fn prepare_abort(
         &self,
         views: &[ClusterView],
@@ -259,8 +259,8 @@ impl<A: NodeApi> Runner<'_, A> {
         result.inspect_err(|error| self.show(format!("{name}: node {node}: {error}")))
     }
 
-    /// Deletes the node command lines that were saved for a rollback, in each cluster that can no
-    /// longer be rolled back.
+    /// Deletes the nodes' saved command lines in each cluster that can no longer be rolled back.
+    /// They were saved only for a rollback.
     async fn clean(&self, progress: &Progress) {
         for spec in &self.policy.clusters {
             let cluster = &progress.clusters[&spec.name];

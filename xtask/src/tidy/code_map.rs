@@ -40,8 +40,8 @@ pub fn check(
     findings
 }
 
-/// Finds the Markdown links in `line` that lead to a Rust file and whose text is a name in
-/// backquotes. Returns the name and the path of each.
+/// Finds the Markdown links in `line` that refer to a Rust item. Such a link leads to a Rust file,
+/// and its text is a name in backquotes. Returns the name and the path of each.
 fn linked_items(line: &str) -> impl Iterator<Item = (&str, &str)> {
     let links = line.split("[`").skip(1).filter_map(|link| {
         let (name, rest) = link.split_once("`](")?;

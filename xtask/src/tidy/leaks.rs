@@ -1,7 +1,7 @@
-//! Product code must not leak memory on purpose.
+//! Checks that product code does not leak memory on purpose.
 //!
-//! Memory that is leaked to get a `'static` reference stays until the process ends, and user input
-//! could repeat that without limit.
+//! Memory that is leaked to get a `'static` reference stays allocated until the process ends. User
+//! input could trigger such a leak any number of times.
 
 use super::{Finding, SourceFile};
 

@@ -11,8 +11,9 @@ const MAX_FUNCTION_LINES: usize = 100;
 /// The limit on the number of files that define methods of one type. A type that needs more files
 /// has too much state and should be split.
 const MAX_FILES_PER_TYPE: usize = 8;
-/// The crate and type that are exempt from the limit on files per type. The recursive-descent
-/// parser needs a method for each grammar rule, but its only state is a position.
+/// The one type that is exempt from the limit on files per type, given as its crate and its name.
+/// The recursive-descent parser needs a method for each grammar rule, but its only state is a
+/// position.
 const PARSER: (&str, &str) = ("sql/syntax", "Parser");
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {

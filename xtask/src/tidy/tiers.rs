@@ -48,9 +48,9 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Adds a file and, recursively, the files of its `mod` items to `found`. With `owns_folder`, those
-/// files are in the file's own folder, as for `main.rs`; otherwise they are in a subfolder named
-/// after the file.
+/// Adds the file at `path` to `found`, and recursively the files of its `mod` items. With
+/// `owns_folder`, the module files are in the same folder as `path`, as is the case for `main.rs`.
+/// Otherwise they are in a subfolder named after the file.
 fn add_modules(
     path: &str,
     owns_folder: bool,

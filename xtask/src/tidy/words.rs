@@ -1,4 +1,5 @@
-//! Banned words and identifiers, each with its replacement, and meaningless file names.
+//! Reports banned words, banned identifiers and meaningless file names. Each banned word or
+//! identifier has a replacement.
 
 use super::{Finding, SourceFile};
 

@@ -133,7 +133,7 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
 /// Kills all nodes at a moment when their membership records are committed to the journals, but not
 /// yet durable in any node's storage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn cluster_reforms_when_all_nodes_crash_just_after_joining() {
+async fn cluster_recovers_when_all_nodes_crash_just_after_joining() {
     let mut servers = three_nodes();
     let created = connect(&servers[1]).await.batch_execute("create table t (id int)").await;
     servers.iter_mut().for_each(Server::kill);

@@ -74,7 +74,7 @@ async fn encrypted_archive_of_0_2_0_restores_each_point() {
 }
 
 #[tokio::test]
-async fn clone_and_restored_directory_of_0_2_0_open() {
+async fn data_directories_cloned_or_restored_by_release_0_2_0_still_open() {
     let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
     for node in deployment.open(["clone", "restore"]) {
         assert_eq!(steps(&node).await, ["1", "10"]);

@@ -35,7 +35,7 @@ async fn sql_objects_in_a_data_directory_of_format_5_still_work() {
 }
 
 #[tokio::test]
-async fn createrole_without_admin_option_manages_only_roles_created_by_the_first_release() {
+async fn createrole_needs_no_admin_option_for_roles_from_the_first_release() {
     let server = golden::open("format-3-objects", Options::default());
     let client = connect(&server).await;
     rows(&client, "create role manager createrole; create role recent; set role manager").await;

@@ -12,8 +12,8 @@ use crate::LIMIT;
 use crate::fake_kernel::{Daemon, FakeKernel};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Options that advertise a host name which resolves to 127.0.0.1, but which nodes treat as the
-/// name of another machine.
+/// Options that advertise the host name `127.1`. It resolves to 127.0.0.1, but nodes treat it as
+/// the name of another machine.
 const REMOTE: [&str; 2] = ["--advertise-host", "127.1"];
 const PROCESS: [&str; 2] = ["--qp-isolation", "process"];
 
@@ -41,8 +41,8 @@ async fn assert_fresh(nodes: &[Server]) {
     tokio::time::timeout(LIMIT, check).await.expect("commits do not hang");
 }
 
-/// Waits until `now()` on every node is `offset_ms` from true time, and checks for stale reads
-/// during and after the wait.
+/// Waits until `now()` on every node differs from the true time by `offset_ms`. Asserts that no
+/// read is stale, both during and after the wait.
 async fn assert_follows(nodes: &[Server], offset_ms: i64) {
     let followed = poll_async(LIMIT, || async {
         assert_fresh(nodes).await;
@@ -130,7 +130,7 @@ async fn three_nodes_on_one_host_survive_forward_and_backward_clock_jumps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn point_in_time_restore_works_after_moving_to_an_earlier_clock() {
+async fn point_in_time_restore_works_on_a_host_whose_clock_is_behind() {
     let (kernel, folder) =
         (FakeKernel::new(Daemon::Timesyncd, HOUR_MS), tempfile::tempdir().expect("a directory"));
     let archives = ["a", "b", "c"].map(|name| folder.path().join(name).display().to_string());

@@ -1,5 +1,5 @@
-//! The node is killed at random instants under sixteen writing clients, again and again on the same
-//! directory.
+//! Kills the node at random moments while sixteen clients write, and restarts it on the same data
+//! directory each time.
 //!
 //! `CRASH_ROUNDS` is the number of kills (default 10). `CRASH_SEED` replays a failed run's
 //! accounts, amounts and delays; what a kill interrupts still depends on scheduling. Checks: D1,

@@ -16,8 +16,8 @@ use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// The number of query processor kills. It is small, because the supervisor doubles its pause
-/// before a restart from the second crash on.
+/// How many times the test kills a query processor. The number is small, because from the second
+/// crash on, the supervisor doubles its pause before each restart.
 const KILLS: u32 = 3;
 
 fn isolated(more: &[&str]) -> Server {
@@ -135,8 +135,9 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
 async fn reconnect_and_read(server: &Server, number: i32) -> (Watched, i64) {
     loop {
         let session = watched(server).await;
-        // Use an unnamed statement. The driver would send the Close of a named statement together
-        // with the next request, and attribute that request's error to the Close.
+        // Use an unnamed statement. With a named one, the driver would send its Close message
+        // together with the next request. An error of that request would then be attributed to the
+        // Close.
         let sql = format!("select n from counter where id = {number}");
         if let Ok(read) = session.client.query_typed(&sql, &[]).await {
             return (session, read[0].get(0));
@@ -249,10 +250,10 @@ async fn upgrade_replaces_all_processors_without_disconnects() {
     poll(LIMIT, alone).expect("the old one ends when its last transaction does");
 }
 
-/// When one of two query processors is killed, its sessions move to the other. The pool grows by
-/// one per 64 sessions.
+/// When one of two query processors is killed, its sessions move to the other. The pool gains one
+/// query processor for every 64 sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn processor_pool_shares_sessions_and_grows_with_them() {
+async fn query_processor_pool_grows_with_the_number_of_sessions() {
     let server = isolated(&["--qp-min", "2", "--qp-max", "3"]);
     assert_eq!(processors(&server).len(), 2);
     let mut clients = Vec::new();

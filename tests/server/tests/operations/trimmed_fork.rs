@@ -1,6 +1,6 @@
-//! Tests an old primary that learns very late that its switchover has completed. By then it has
-//! trimmed the journal entries at the point where the new primary took over, and the transaction
-//! outcomes from that time have expired.
+//! Tests an old primary that learns very late that its switchover has completed. By then, it has
+//! trimmed its journals past the point of the switchover, and the transaction outcomes from that
+//! time have expired.
 
 use std::path::PathBuf;
 
@@ -63,7 +63,7 @@ async fn interrupt_switchover(primary: &mut Server, standby: &mut Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_primary_that_committed_after_a_forgotten_switchover_is_fenced_and_keeps_its_commits() {
+async fn old_primary_keeps_its_commits_when_it_learns_of_a_switchover_a_day_late() {
     let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
     let mut primary = Server::start(kernel.options());
     rows(&connect(&primary).await, "create table t (id int primary key, v text)").await;
@@ -96,8 +96,8 @@ async fn old_primary_that_committed_after_a_forgotten_switchover_is_fenced_and_k
         .expect("the journal is trimmed");
 
     // Repeat the switchover, so that the primary commits a second switchover marker for the same
-    // attempt. A day later the standby returns, restored to the state in which it had taken over as
-    // primary at the first marker.
+    // attempt. Then advance the clock by a day and restart the standby. The standby is first
+    // restored to its state after the first marker, when it had taken over as primary.
     interrupt_switchover(&mut primary, &mut standby).await;
     primary.kill();
     kernel.set(Daemon::Timesyncd, 26 * 3_600_000);

@@ -133,8 +133,8 @@ fn tutorial_commands_print_the_documented_output() {
             None if line == "^C" => running.signal(Signal::INT),
             None if line.starts_with("ERROR:") => {
                 running.expect_output(line);
-                // Restart the SQL shell. Someone following the tutorial keeps the shell after an
-                // error, but this one reads from a pipe and so has exited.
+                // Restart the SQL shell, which has exited after the error because it reads from a
+                // pipe. For someone who follows the tutorial in a terminal, the shell stays open.
                 *running = Running::start(&running.command, folder.path());
             }
             None => running.expect_output(line),

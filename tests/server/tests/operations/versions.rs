@@ -42,7 +42,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_node_delays_upgrade_finalization_and_a_version_hold_survives_restarts() {
+async fn hold_on_upgrade_finalization_survives_a_restart_of_a_single_node() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
     assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");

@@ -12,7 +12,7 @@ async fn run(client: &Client, sql: &str) {
 }
 
 #[tokio::test]
-async fn citext_ignores_case_where_the_extension_does() {
+async fn citext_operations_ignore_case_as_in_postgresql() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create extension if not exists citext").await;

@@ -21,8 +21,8 @@ async fn virtual_columns_are_computed_on_every_read_path() {
         ("insert into v values (3, 5, default, default) returning b, v", &["10|(3,5,10,<5>)"]),
         ("select id from v where b = 20", &["1"]),
         ("select c, count(*) from v group by c order by c", &["<10>|1", "<5>|1", "<>|1"]),
-        // In a NULL-extended row of an outer join the column is NULL, although its expression is
-        // not NULL for NULL input.
+        // In a NULL-extended row of an outer join, the virtual column must be NULL. Evaluating its
+        // expression on that row would give a non-NULL value.
         (
             "select l, v.c from (values (1), (9)) l left join v on v.id = l.column1",
             &["(1)|<10>", "(9)|"],

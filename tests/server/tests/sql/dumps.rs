@@ -63,7 +63,7 @@ async fn defaults_depend_on_the_sequences_they_name() {
 }
 
 #[tokio::test]
-async fn subscripting_a_name_value_and_copy_into_a_table_without_columns_work() {
+async fn name_subscripts_work_and_copy_accepts_a_table_without_columns() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let bytes = "select n[0], n[1], n[2] = '', n[64] is null from (values ('ab'::name)) v (n)";

@@ -57,7 +57,7 @@ async fn plans(client: &Client, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn stable_expressions_are_evaluated_for_estimates_without_effects() {
+async fn row_estimation_evaluates_stable_expressions_without_side_effects() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;
@@ -90,7 +90,7 @@ async fn stable_expressions_are_evaluated_for_estimates_without_effects() {
 }
 
 #[tokio::test]
-async fn estimates_extend_serial_and_time_histograms_for_new_rows() {
+async fn row_estimates_extrapolate_ascending_columns_to_rows_added_after_analyze() {
     let server = start();
     let client = connect(&server).await;
     let add = |first: u32, last: u32| {

@@ -1,5 +1,5 @@
-//! Application queries read no more rows as their tables grow, unless they do in PostgreSQL. See
-//! `tests/growth/README.md`.
+//! Tests that the number of rows which an application query reads does not grow with its tables. A
+//! query is exempt if that number grows in PostgreSQL too. See `tests/growth/README.md`.
 
 mod needs_setup;
 mod queries;

@@ -35,7 +35,7 @@ async fn in_place_array_updates_leave_copies_unchanged_and_roll_back_on_error() 
 }
 
 #[tokio::test]
-async fn queue_consumer_sees_rows_inserted_before_its_scan_position() {
+async fn loop_that_pops_a_queue_table_sees_new_rows_with_lower_keys() {
     let server = Server::start(Options::default());
     let (client, other) = (connect(&server).await, connect(&server).await);
     let run = async |sql: &str| client.batch_execute(sql).await.expect(sql);

@@ -1,4 +1,5 @@
-//! Work on the threads of a parallel scan gives the same results as serial execution.
+//! Tests that a parallel scan, and the work done on its threads, give the same results as serial
+//! execution.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};

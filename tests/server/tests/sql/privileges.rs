@@ -3,7 +3,8 @@
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::{Options, Server};
 
-/// Statements allowed for a role that may read `id` and `shown`, insert `id` and update `shown`.
+/// The statements that the test's role must be allowed to run. That role may read `id` and `shown`,
+/// insert `id` and update `shown`.
 const ALLOWED: &[&str] = &[
     "select id, shown from t",
     "select count(*) from t",

@@ -215,7 +215,7 @@ async fn read_only_transaction_applies_inside_functions() {
 }
 
 #[tokio::test]
-async fn function_dependents_block_drop_and_follow_rename() {
+async fn function_with_dependent_objects_can_be_renamed_but_not_dropped() {
     let (_server, client) = start(
         "create table t (a int primary key);
          create function twice(x int) returns int immutable language sql as 'select x * 2';

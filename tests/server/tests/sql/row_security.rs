@@ -181,9 +181,8 @@ impl Model {
         self.ids(|row| self.sees(role, row))
     }
 
-    /// The expected result of an UPDATE of all rows that sets a column which no policy depends on.
-    /// `reads` says whether the statement also reads the rows, so that the SELECT policies apply
-    /// too.
+    /// The expected result of an UPDATE of all rows. The UPDATE sets a column that no policy
+    /// depends on. With `reads`, it also reads the rows, so the SELECT policies apply too.
     fn updated(&self, role: usize, reads: bool) -> Expected {
         let touched = |row: &&Record| {
             (!reads || self.sees(role, **row)) && self.allows(role, Command::Update, **row, false)
@@ -204,7 +203,8 @@ impl Model {
         if allowed { Ok(vec![row.id]) } else { Err("42501") }
     }
 
-    /// The expected result of INSERT … ON CONFLICT DO UPDATE of a column that no policy reads.
+    /// The expected result of an INSERT … ON CONFLICT DO UPDATE. The statement updates a column
+    /// that no policy reads.
     fn upserted(&self, role: usize, row: Record) -> Expected {
         let mut allowed = self.inserted(role, row, true).is_ok();
         if let Some(there) = self.rows.iter().find(|there| there.id == row.id) {

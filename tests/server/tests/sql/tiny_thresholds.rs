@@ -1,5 +1,5 @@
-//! Tests that `--tiny-thresholds` makes a few rows take the code paths for large data, whether
-//! query processors are threads or processes.
+//! Tests `--tiny-thresholds`. With that option, even a few rows must take the code paths for large
+//! data. Query processors are run both as threads and as processes.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn tiny_thresholds_option_makes_a_small_transaction_spill_and_commit_as_a_
 }
 
 #[tokio::test]
-async fn growing_transaction_spills_to_disk_in_larger_chunks() {
+async fn spill_chunks_get_larger_as_a_transaction_grows() {
     let options = ["--tiny-thresholds=1", "--qp-isolation=thread"];
     let server = Server::start(Options::default().with(&options));
     let client = connect(&server).await;

@@ -44,7 +44,7 @@ async fn privileges_of_built_in_objects_cannot_be_revoked() {
 }
 
 #[tokio::test]
-async fn harmless_statements_that_postgresql_refuses_keep_working() {
+async fn some_harmless_statements_are_accepted_although_postgresql_refuses_them() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     rows(&client, "create role guest; set role guest; checkpoint; reset role").await;

@@ -36,7 +36,7 @@ fn next_notification(wire: &mut Wire) -> (String, String) {
 }
 
 #[tokio::test]
-async fn advisory_locks_exclude_and_are_released_with_their_owner() {
+async fn advisory_locks_are_exclusive_and_end_with_their_session_or_transaction() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     assert_eq!(rows(&one, "select pg_try_advisory_lock(7)").await, ["t"]);

@@ -69,7 +69,7 @@ async fn queueing_the_writers_of_a_hot_row_keeps_conflicts_rare() {
 }
 
 #[tokio::test]
-async fn hot_key_write_keeps_the_snapshot_if_a_row_it_read_has_changed() {
+async fn writer_of_a_contended_row_keeps_its_snapshot_if_its_reads_are_outdated() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -99,7 +99,7 @@ async fn conflict_on_a_hot_key_is_reported_before_commit() {
 }
 
 #[tokio::test]
-async fn hot_key_write_advances_the_snapshot_if_its_reads_are_unchanged() {
+async fn writer_of_a_contended_row_advances_its_snapshot_if_its_reads_are_current() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -113,15 +113,15 @@ async fn hot_key_write_advances_the_snapshot_if_its_reads_are_unchanged() {
 }
 
 #[tokio::test]
-async fn hot_key_wait_is_cancellable_and_idle_holders_expire() {
+async fn wait_for_a_contended_row_ends_on_timeout_or_when_the_holders_lease_expires() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
     run(&one, "begin; update c set n = n + 1 where id = 1").await;
     run(&two, "set statement_timeout = 300").await;
     assert_eq!(failure(&two, "update c set n = n + 1 where id = 1").await, "57014");
-    // An idle session is at the head of the queue of this contended row's writers. When its lease
-    // on the row expires, the next writer proceeds, and the idle session's COMMIT fails.
+    // An idle session is first in the queue of writers for this contended row. When its lease on
+    // the row expires, the next writer proceeds, and the idle session's COMMIT fails.
     run(&three, "update c set n = n + 10 where id = 1").await;
     assert_eq!(failure(&one, "commit").await, "40001");
     assert_eq!(rows(&two, "select n from c where id = 1").await, ["10"]);

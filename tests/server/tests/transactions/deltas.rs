@@ -125,7 +125,7 @@ async fn deltas_conflict_with_whole_row_writes() {
 }
 
 #[tokio::test]
-async fn deltas_do_not_conflict_with_deltas_reads_or_key_share() {
+async fn deltas_do_not_conflict_with_other_deltas_or_reads_or_key_share_locks() {
     let (_server, one, two) = start().await;
     for other in [
         "update c set n = n - 2 where id = 1",
@@ -188,8 +188,8 @@ async fn column_option_merge_delta_can_be_set_reset_and_read_from_pg_attribute()
     run(&one, "alter table c alter column n set (merge = delta)").await;
     let add = for_row(3, ADD);
     assert_eq!(race(&one, &two, &add, &add).await, Ok(()));
-    // In rows that existed before a `merge = delta` column was added, deltas apply to the column's
-    // default.
+    // A delta on a newly added `merge = delta` column is applied to the column's default, if the
+    // row is older than the column.
     run(&one, "alter table c add column late bigint default 100").await;
     run(&one, "alter table c alter column late set (merge = delta)").await;
     run(&one, "alter table c add column later bigint not null default 5 with (merge = delta)")

@@ -69,7 +69,7 @@ async fn as_of_system_time_uses_current_privileges() {
 }
 
 #[tokio::test]
-async fn max_staleness_affects_only_reads_and_sees_own_commits() {
+async fn session_with_max_staleness_can_write_and_sees_its_own_commits() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key)").await;

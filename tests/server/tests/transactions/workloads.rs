@@ -61,7 +61,7 @@ const DAMAGES: &[(&str, &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn tpcc_passes_its_consistency_checks_which_detect_corruption() {
+async fn tpcc_consistency_checks_pass_after_a_run_and_fail_on_damaged_data() {
     let server = Server::start(Options::default());
     let run = "tpcc --load --warehouses 1 --items 500 --customers 30 --clients 6 --seconds 4 --max-tries 100 \
                --check";

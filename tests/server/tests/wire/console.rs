@@ -219,7 +219,7 @@ fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
 }
 
 fn sign_in_from_the_network() {
-    // Use a separate network namespace. There, a connection to this address also has it as its
+    // Use a separate network namespace. Inside it, a connection to `host` also has `host` as its
     // source address, so the client does not count as a loopback client.
     let host = Ipv4Addr::new(10, 77, 0, 1);
     let (namespace, _device) = Namespace::create(host).expect("a network namespace");
@@ -329,8 +329,8 @@ fn console_sums_the_commits_of_all_nodes() {
         let cluster = watcher.get("/console/api/cluster?seconds=300").json();
         let rates =
             cluster["points"].as_array()?.iter().filter_map(|point| point["writes"].as_f64());
-        // Each chart point is a per-second rate over two seconds, so twice the sum is the total
-        // count.
+        // Each chart point is a rate per second, and covers two seconds. The total count is
+        // therefore twice the sum of the points.
         Some((rates.sum::<f64>() * 2.0).round())
     };
     watcher.value("INSERT INTO t VALUES (2)");
@@ -339,7 +339,7 @@ fn console_sums_the_commits_of_all_nodes() {
 
 mod needs_setup {
     #[test]
-    fn console_needs_tls_from_the_network_and_applies_access_rules_to_the_browser() {
+    fn console_requires_tls_and_applies_hba_rules_for_remote_browsers() {
         tests::setup::as_root(super::sign_in_from_the_network);
     }
 }

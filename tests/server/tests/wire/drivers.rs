@@ -20,7 +20,7 @@ fn function_call_message_is_answered_with_ready_for_query() {
 }
 
 #[test]
-fn stale_prepared_statement_errors_set_postgresqls_routine_field() {
+fn error_for_a_stale_prepared_statement_names_the_same_routine_as_postgresql() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     wire.run("create table t (a int); prepare s as select * from t; alter table t add b int");

@@ -84,7 +84,7 @@ fn slow_reader_applies_backpressure() {
     lazy.send(&[frontend::extended(ENDLESS_ROWS, &[]), frontend::sync()].concat());
     assert_eq!(lazy.receive().map(|message| message.kind), Some('1'));
     let mut neighbour = Wire::start(&server);
-    // The node's CPU use drops once the endless statement blocks on the client that does not read.
+    // The client does not read, so the endless statement blocks and the node's CPU use drops.
     poll(Duration::from_secs(20), || (cpu(&server, Duration::from_millis(500)) < 10).then_some(()))
         .expect("a statement whose client does not read pauses");
     neighbour.run("select 1");
@@ -717,7 +717,7 @@ fn queries_differing_only_in_constants_keep_their_own_results() {
         let sql = format!("select k, v from t where k = 1 order by {position}");
         assert_eq!(errors(&wire.query(&sql)), code, "{position}");
     }
-    // The same text names another table after `search_path` changes.
+    // After `search_path` changes, an identical query text refers to another table.
     wire.run("create schema s");
     wire.run("create table s.t (k int primary key, v int)");
     wire.run("insert into s.t values (1, 10), (2, 20)");

@@ -416,8 +416,8 @@ async fn new_sessions_inherit_no_state() {
             .await
             .expect("set");
             drop(one);
-            // Wait here until the query processor has been recycled, so that the test covers
-            // consecutive sessions both on one query processor and on different ones.
+            // Wait once for the query processor to be recycled. The test then covers both cases:
+            // two consecutive sessions run on the same query processor, or on different ones.
             if round == 1 {
                 wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
             }

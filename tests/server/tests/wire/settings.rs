@@ -1,5 +1,5 @@
-//! Tests of settings and system information functions whose effects the differential tests against
-//! PostgreSQL cannot show.
+//! Tests the settings and system information functions that the differential tests cannot cover,
+//! because a comparison with PostgreSQL does not show their effects.
 
 use std::time::Duration;
 

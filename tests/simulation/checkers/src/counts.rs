@@ -1,8 +1,9 @@
-//! Checks counters. Each value read must include the deltas that were certainly applied, and may
-//! include those that were possibly applied, which gives a lower and an upper bound.
+//! Checks the values that were read from counters. Each value must include the deltas that were
+//! certainly applied, and may include those that were possibly applied. This gives a lower and an
+//! upper bound for the value.
 //!
-//! The check does not use the commit order, so it is independent of the `oracle` module. A lost or
-//! doubled delta is detected at the latest by a read after all outcomes are known.
+//! The check does not use the commit order, so it is independent of the `oracle` module. If a delta
+//! is lost or doubled, a read made after all outcomes are known will detect it.
 
 use std::fmt;
 
@@ -20,7 +21,8 @@ pub struct Change {
     pub completed: u32,
 }
 
-/// The value that a transaction read from a counter, before it changed the counter itself.
+/// The value that a transaction read from a counter, before the transaction made any change of its
+/// own to that counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterRead {
     pub transaction: u64,

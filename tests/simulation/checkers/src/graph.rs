@@ -5,9 +5,9 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reason {
     /// An edge that only gives the graph its structure. It is not a dependency between
-    /// transactions, so reported cycles leave it out. It leads either from a transaction's begin to
-    /// its commit, or from a key's auxiliary node (hub) to an append to that key which no
-    /// transaction read.
+    /// transactions, so reported cycles leave it out. There are two kinds. One leads from a
+    /// transaction's begin to its commit. The other leads from a key's auxiliary node (hub) to an
+    /// unread append to that key.
     Structural,
     WriteWrite,
     WriteRead,

@@ -97,8 +97,9 @@ impl Recorder {
 pub struct Malformed(pub String);
 
 impl History {
-    /// Reads the array of events of `corpus/corpus.jsonl`: `process`, `type` (`invoke`, `ok`,
-    /// `fail`, `info`) and `value`, a list of `["append", key, value]` and `["r", key, list or
+    /// Parses a history in the format of `corpus/corpus.jsonl`, which is a JSON array of events.
+    /// Each event has a `process`, a `type` (`invoke`, `ok`, `fail` or `info`) and a `value`. The
+    /// value is a list of operations, each either `["append", key, value]` or `["r", key, list or
     /// null]`.
     pub fn from_json(events: &Value) -> Result<History, Malformed> {
         let events = events.as_array().ok_or_else(|| Malformed("no array of events".to_owned()))?;

@@ -153,9 +153,9 @@ fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The auxiliary graph node (hub) that stands for all appends to `key` that no transaction read.
-/// The writer of the last value that was read gets one edge to the hub, and the hub gets one edge
-/// to each unread append. This keeps the number of edges linear.
+/// The auxiliary graph node (hub) that stands for the unread appends to `key`. One edge leads to
+/// the hub from the transaction that wrote the last value read. From the hub, one edge leads to
+/// each unread append. This keeps the number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }
@@ -215,10 +215,9 @@ fn add_read_edges(
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // A read is normally ordered before all unread appends of its key by one edge to an
-                // auxiliary node (the hub). Here the reader made one of those appends itself, so
-                // that edge would order the reader before itself. Add direct edges to the other
-                // writers instead.
+                // Normally, one edge to an auxiliary node (the hub) orders a read before all unread
+                // appends to its key. Here the reader made one of those appends, so that edge would
+                // order the reader before itself. Add direct edges to the other writers instead.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);

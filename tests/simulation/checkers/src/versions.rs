@@ -1,10 +1,10 @@
-//! Infers each key's version order from the reads, and finds the anomalies that can be found
+//! Infers each key's version order from the reads, and reports the anomalies that can be found
 //! without a dependency graph.
 //!
 //! Each key holds a list, and every read returns the whole list. The longest list read from a key
-//! therefore gives the order of its appends. If the transaction that wrote the last element of that
-//! list appended more elements, those come next. All other appends that were never read come after
-//! them, in unknown order.
+//! therefore gives the order of its appends. The transaction that wrote the last element of that
+//! list may have appended more elements, which then come next. All other unread appends come last,
+//! in unknown order.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -28,8 +28,8 @@ pub(crate) struct KeyVersions {
     pub unobserved: Vec<Version>,
 }
 
-/// A read by a committed transaction. The list that it returned is reduced to its length (`seen`),
-/// not counting the reader's own appends.
+/// A read by a committed transaction. Instead of the list that was read, this stores only its
+/// length, in `seen`. The length does not include the reader's own appends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
     pub reader: u32,
@@ -255,9 +255,10 @@ impl<'h> Inference<'h> {
                 }
                 let versions = &mut keys[dense[key] as usize];
                 let version = Version { value: *value, writer: index as u32 };
-                // No transaction read this append, so its place in the list is unknown, with one
-                // exception. If its transaction also wrote the last element of the longest list
-                // that was read, the append directly follows that element.
+                // No transaction read this append, so its place in the list is normally unknown.
+                // There is one exception. Take the longest list that was read: if this append's
+                // transaction also wrote its last element, the append directly follows that
+                // element.
                 let listed = longest[key].len();
                 let continues = listed > 0
                     && versions
@@ -350,8 +351,8 @@ impl<'h> Inference<'h> {
             let one = &self.history.transactions[version.writer as usize];
             one.completed.filter(|_| one.status == Status::Committed)
         };
-        // For each key and each prefix of its list, find the append outside that prefix that was
-        // acknowledged first. A read that returned only that prefix must have been sent before this
+        // Precompute, for each prefix of each key's list, the earliest acknowledged append that is
+        // not in the prefix. A read that returned only that prefix must have been sent before that
         // acknowledgement.
         let missing: Vec<Vec<Option<(u32, Version)>>> = versions
             .keys

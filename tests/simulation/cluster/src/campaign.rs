@@ -126,8 +126,8 @@ impl Campaign {
         }
     }
 
-    /// The expected notable events (coverage points) that occurred with no seed, and the fault
-    /// injection sites that never fired.
+    /// The expected notable events (coverage points) that never occurred in any simulation, and the
+    /// fault injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let all = expected_marks().chain(Site::ALL.map(Site::name));
         all.filter(|mark| !self.marks.contains_key(*mark)).collect()

@@ -1,5 +1,5 @@
-//! A machine's simulated disk: a storage engine that tracks which writes are durable, and, as a
-//! deliberate bug, WAL files whose fsync does nothing.
+//! A machine's simulated disk. It has a storage engine that tracks which writes are durable. For
+//! injecting a deliberate bug, it also offers WAL files whose fsync does nothing.
 
 use std::collections::BTreeMap;
 use std::io;

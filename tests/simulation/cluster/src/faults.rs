@@ -277,8 +277,8 @@ impl World {
         let skew = &self.machines[index].skew;
         skew.offset.store(offset, Ordering::SeqCst);
         let seconds = (self.plan.storm / SECOND + 1) as i64;
-        // The largest drift, in parts per million, that keeps the added clock error within a tenth
-        // of the error bound until long after the fault phase.
+        // The largest allowed drift, in parts per million. At this drift, the accumulated clock
+        // error stays within a tenth of the error bound until long after the fault phase.
         let most = (bound as i64 / 10 / (seconds + 100) / 1_000).max(0);
         let drift =
             if most == 0 { 0 } else { self.random.below(2 * most as u64 + 1) as i64 - most };

@@ -77,8 +77,8 @@ impl Hooks for Setup {
     }
 }
 
-/// A deliberate bug: for the journals from `first` on, reports timestamps as closed without asking
-/// their adjudicators.
+/// Injects a deliberate bug: reports timestamps as closed without asking the adjudicators. The bug
+/// affects journal `first` and all later journals.
 struct IgnoredJournals {
     first: JournalId,
     adjudicators: Arc<dyn TimestampCloser>,

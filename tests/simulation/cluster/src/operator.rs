@@ -22,12 +22,13 @@ use crate::plan::Plan;
 use crate::world::{Provision, World};
 use crate::{repair, sick_leader};
 
-/// A node that the simulated operator has stopped is restarted after this long, even if the other
-/// nodes have not yet trimmed log entries that it needs.
+/// The longest time for which the simulated operator keeps a node stopped. The operator waits for
+/// the other nodes to trim log entries that the node needs, but restarts the node after this time
+/// even if they have not.
 const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
-/// A stopped node counts as unable to catch up from the log once the other nodes have trimmed this
-/// many entries beyond its position. The margin is needed because logs are not trimmed at exactly
-/// the requested position.
+/// A margin, in log entries, for deciding that a stopped node can no longer catch up from the log.
+/// The other nodes must have trimmed this many entries beyond the node's position. The margin is
+/// needed because logs are not trimmed at exactly the requested position.
 const TRIM_MARGIN: u64 = 12;
 
 /// One operation in the simulated operator's script, as written in a plan file. The numbers in it
@@ -183,7 +184,8 @@ struct Progress {
     command: Option<JoinHandle<bool>>,
     is_accepted: bool,
     positions: Option<Positions>,
-    /// The voters of each journal, if the cluster is repaired.
+    /// The voters of each journal at the previous poll. `None` if the cluster had not finished
+    /// repairing itself by then.
     voters: Option<Vec<BTreeSet<u64>>>,
 }
 
@@ -364,8 +366,8 @@ fn members(world: &World, wanted: fn(Role) -> bool) -> BTreeSet<u64> {
     members.map(|one| one.id().into()).collect()
 }
 
-/// The number of voters that each journal should have: the configured number or, if too few members
-/// may vote, the largest odd number that they allow.
+/// The number of voters that each journal should have. This is normally the configured number. If
+/// fewer members are eligible to vote, it is their count, rounded down to an odd number.
 pub(crate) fn voter_count(world: &World) -> usize {
     let (may_vote, configured) = (members(world, Role::votes).len(), world.plan.voters as usize);
     if may_vote >= configured { configured } else { may_vote.saturating_sub(1) | 1 }

@@ -179,10 +179,10 @@ pub enum Mutant {
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// Three mutants are tested only by the core simulator and the model checker. Two of them are not
-/// detected here within a few hundred seeds: treating a lost commit decision as an abort, and
-/// returning a read before its snapshot is in the past. The third lets a deposed leader append,
-/// which openraft prevents.
+/// Three other mutants are tested only by the core simulator and the model checker. One treats a
+/// lost commit decision as an abort, and one returns a read before its snapshot is in the past.
+/// This simulator does not detect those two within a few hundred seeds. The third lets a deposed
+/// leader append, which openraft prevents.
 pub const MUTANTS: [(&str, Mutant); 25] = [
     (
         "commit acknowledged before it is durable",

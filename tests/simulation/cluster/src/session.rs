@@ -119,8 +119,8 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
     let storage = node.member.storage();
     node.member.pusher().renew_if_expiring(storage.watermark());
     // The snapshot must not be older than `INITIAL_COMMIT`, the commit timestamp of the initial
-    // rows. No adjudicator chose that timestamp, so a clock that exceeds its error bound may still
-    // be behind it.
+    // rows. That timestamp was not chosen by an adjudicator, so a clock that exceeds its error
+    // bound may still show an earlier time.
     let least = node
         .member
         .clock()

@@ -1,4 +1,5 @@
-//! Simulates a full disk on a journal's leader, and checks that the node gives up its leadership.
+//! Simulates a full disk on the node that leads a journal, and checks that this node gives up its
+//! leadership.
 
 use simulation_core::plan::SECOND;
 
@@ -6,9 +7,9 @@ use crate::operator::statuses;
 use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
-/// How long the leader's disk stays full. It is longer than `STEP_DOWN_LIMIT` plus the delay after
-/// which the cluster moves leaders back to one node. The test therefore notices if leadership
-/// returns to the node while its disk is still full.
+/// How long the leader's disk stays full. This is long enough for the leader to step down
+/// (`STEP_DOWN_LIMIT`), and for the cluster to then move leaders back to one node. The test
+/// therefore notices if the node regains leadership while its disk is still full.
 const SICKNESS: u64 = 9 * SECOND;
 
 /// Makes the disk of the first journal's leader report that it is full. Returns `false` if that

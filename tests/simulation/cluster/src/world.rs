@@ -50,8 +50,8 @@ const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
 /// An idle cluster must trim its logs within this time.
 const TRIM_TIMEOUT: u64 = 10 * SECOND;
-/// The interval at which the simulator checks that no journal has two leaders in one term, or too
-/// few voters.
+/// The interval between the simulator's checks of the journals. Each journal must have at most one
+/// leader per term, and enough voters.
 const LEADER_CHECK: u64 = 10 * MILLI;
 /// The cluster must recover within this time after the last fault.
 const RECOVERY: u64 = 60 * SECOND;
@@ -137,7 +137,8 @@ pub struct World {
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
     endpoints: Arc<Mutex<Vec<u64>>>,
-    /// Protects the snapshot at which the replicas are compared at the end from garbage collection.
+    /// These pins keep garbage collection from removing the snapshot that is used for the final
+    /// comparison of the replicas.
     pins: Vec<SnapshotPin>,
     panics: Arc<Mutex<Vec<String>>>,
 }
@@ -354,8 +355,9 @@ impl World {
     /// Checks that every node trims its logs up to the positions `committed`, and catches up with
     /// the other nodes.
     fn check_replicas(&mut self, committed: &Positions) {
-        // The request to catch up counts as a read on every node. Each node therefore keeps
-        // receiving closed timestamps during the simulated time that passes below.
+        // Ask the replicas to catch up, because that counts as a read on every node. Each node
+        // therefore keeps receiving closed timestamps while the code below lets simulated time
+        // pass.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(

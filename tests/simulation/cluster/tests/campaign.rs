@@ -39,8 +39,8 @@ fn cluster_upholds_properties_under_every_fault_mix() {
     let mut done = assert_passes(&options(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
     // Try further seeds of the `resync` fault mix until a lagging node has completed a resync (a
-    // new copy of its data). That happens before the faults stop in only about a third of the
-    // seeds.
+    // new copy of its data). Only about a third of the seeds complete a resync before the faults
+    // stop.
     for first in 0..16 {
         if !done.marks.contains_key("membership: resynced") {
             let resync = CampaignOptions { first, plan: Some("resync".to_owned()), ..options(1) };
@@ -135,27 +135,29 @@ fn cluster_simulation_is_deterministic_per_seed() {
 #[test]
 fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
     let seeds = [
-        // These seeds exposed two livelocks. A leader without a quorum rejected appends, which were
-        // retried without delay; and the crossbar immediately retried a rejected request for a
-        // closed timestamp.
+        // These seeds exposed two livelocks. In one, a leader without a quorum rejected appends,
+        // which were retried without delay. In the other, the crossbar's request for a closed
+        // timestamp was rejected, and the crossbar retried it without delay.
         1, 3, 4, 5,
         // This seed exposed a bug: a committed transaction was reported as rejected. An adjudicator
-        // rejected a duplicate request while it was not the leader. It later became leader and
-        // trusted that outcome, although the previous leader had committed the original request.
+        // that was not the leader rejected a duplicate of the request. After becoming leader, it
+        // treated its own rejection as the outcome, although the previous leader had committed the
+        // original request.
         31,
-        // These seeds exposed two bugs. An injected fsync failure took effect only after a restart,
-        // and the replicas were compared at a timestamp that one of them had already garbage
-        // collected.
+        // These seeds exposed two bugs. In one, an injected fsync failure took effect only after a
+        // restart. In the other, the replicas were compared at a timestamp that one replica had
+        // already garbage collected.
         101, 154, 257,
         // This seed exposed a bug: a node's clock was earlier than the commit timestamp of the
         // initial rows, so its snapshots did not include them.
         22,
-        // These seeds exposed a bug. After an adjudicator or a connection failed, a commit with an
-        // unknown outcome was found to be committed and was acknowledged without its commit wait,
-        // so the next reader missed it.
+        // These seeds exposed a bug. The failure of an adjudicator or a connection left a commit's
+        // outcome unknown. The commit was later found to have succeeded, and was acknowledged
+        // without its commit wait. The next reader therefore missed it.
         259, 1169,
-        // These seeds exposed a bug: the most advanced replica stopped catching up, and the other
-        // replicas garbage collected the versions that a read at its watermark needed.
+        // These seeds exposed a bug. The replica with the highest watermark stopped advancing. The
+        // other replicas then garbage collected row versions that were needed for a read at that
+        // watermark.
         51, 335, 536,
         // These seeds exposed a bug: a disk was slow for longer than old row versions are kept, so
         // the replicas could not be compared.

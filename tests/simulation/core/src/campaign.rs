@@ -52,8 +52,8 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// The expected notable events (coverage points) that occurred with no seed, and the fault
-    /// injection sites that never fired.
+    /// The expected notable events (coverage points) that never occurred in any simulation, and the
+    /// fault injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let sites = Site::ALL.map(Site::name);
         let all = EXPECTED_MARKS.into_iter().chain(sites);

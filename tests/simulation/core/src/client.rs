@@ -68,7 +68,7 @@ pub(crate) struct Transaction {
     /// Whether this is one of the transactions that run at the end, to check that the cluster works
     /// again after the faults have stopped.
     pub is_final: bool,
-    /// Whether the network has duplicated its request.
+    /// Whether the network has duplicated this transaction's commit request.
     pub duplicated: bool,
 }
 
@@ -346,9 +346,9 @@ impl World {
                     Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",
                 });
-                // If the network duplicated the request, these refusals do not prove that the
-                // transaction aborted, because the other copy may commit. The coordinator accounts
-                // for the copies that it sent itself, but not for a duplicate made by the network.
+                // These refusals apply to only one copy of the request. If the network duplicated
+                // the request, the other copy may still commit. The coordinator keeps track of the
+                // copies that it sent itself, but cannot know of a duplicate made by the network.
                 //
                 // Such a duplicate violates the transport's contract. Property A1 (a refused
                 // transaction has not committed) therefore does not apply, and the outcome counts

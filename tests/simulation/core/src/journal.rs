@@ -56,7 +56,8 @@ impl Journal {
         Position(self.log.len() as u64)
     }
 
-    /// The highest commit timestamp in this journal, and at least the ceiling in its first entry.
+    /// The highest commit timestamp in this journal, or the ceiling in its first entry if that is
+    /// higher.
     pub fn last_commit(&self) -> Timestamp {
         let last = self.log.iter().rev().find_map(|entry| match entry.as_ref() {
             JournalEntry::Transactions(all) => all.last().map(|one| one.tau_commit),

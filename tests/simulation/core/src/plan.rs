@@ -51,8 +51,9 @@ pub enum Mutant {
     /// Deliberate bug: a read-only transaction is acknowledged without waiting until the timestamp
     /// of the last commit in its snapshot is in the past.
     SkipSnapshotWait,
-    /// Deliberate bug: a READ COMMITTED transaction checks its locked rows for changes only since
-    /// its latest snapshot, not since it read them.
+    /// Deliberate bug: a READ COMMITTED transaction misses some changes to its locked rows. It
+    /// looks for changes since its latest snapshot, instead of since the time when it read the
+    /// rows.
     TrustLocks,
 }
 

@@ -11,8 +11,7 @@ use crate::work::{COUNTERS, Intents, NAMES, encode_key};
 /// notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
-    /// The request omits the keys that must be checked for conflicts although the transaction does
-    /// not write them.
+    /// The request omits the conflict checks on keys that the transaction does not write.
     Checks,
     /// Unique keys are written without a conflict check.
     UniqueKeys,

@@ -190,9 +190,9 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // Ignore the finding that a register read returned a value that no client wrote.
-                // The history leaves out some writes whose outcome was unknown, so the finding may
-                // be false. The `oracle` checker covers these reads, by comparing them with the
+                // Ignore findings that a register read returned a value that no client wrote. Such
+                // a finding may be false, because the history leaves out some writes whose outcome
+                // was unknown. The `oracle` checker covers these reads, by comparing them with the
                 // journals.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());

@@ -19,8 +19,8 @@ pub const ACCOUNTS: (u64, u64) = (200, 203);
 pub const DUTIES: (u64, u64) = (300, 303);
 pub const NAMES: (u64, u64) = (400, 403);
 pub const COUNTERS: (u64, u64) = (500, 503);
-/// The key that represents the table's schema. Transactions that use the unique keys in `NAMES`
-/// depend on it.
+/// The key that represents the table's schema. A transaction depends on this key if it uses one of
+/// the unique keys in `NAMES`.
 pub const DEFINITION: u64 = 600;
 pub const OPENING_BALANCE: u64 = 100;
 pub const OPENING_COUNT: i64 = 1_000;

@@ -561,8 +561,8 @@ fn clock(plan: &Plan, random: &mut Random) -> (i64, i64) {
     let max_offset =
         if plan.clocks_beyond { (plan.clock_bound * 50).min(SECOND) } else { plan.clock_bound / 2 };
     let offset = random.below(max_offset * 2) as i64 - max_offset as i64;
-    // Limit the drift to what half of the clock's error bound allows. A simulation lasts at most
-    // 200 s, so every 5 ppm of drift add up to one millisecond of error.
+    // Limit the drift, so that it uses at most half of the clock's error bound. A simulation lasts
+    // at most 200 s, in which a drift of 5 ppm causes one millisecond of error.
     let most = if plan.clocks_beyond {
         50_000
     } else {

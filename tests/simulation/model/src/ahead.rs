@@ -16,8 +16,8 @@ const STEPS: u8 = 2;
 /// Logical time: the number of commits so far.
 type Time = usize;
 type Step = u8;
-/// The rows of the model's only table, one per key. A row's value is the number of the statement
-/// that last changed it. An update that keeps the value leaves the earlier number.
+/// The rows of the model's only table, one per key. A row's value is the number of the last
+/// statement that changed the row. An update that changes nothing keeps the old number.
 type Rows = [Option<Step>; KEYS];
 
 /// A deliberate bug: one rule of the protocol that the model leaves out.
@@ -35,11 +35,10 @@ pub enum Mutation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// A statement or a cursor sees something other than exactly the rows that earlier statements
-    /// wrote.
+    /// A statement or a cursor sees the wrong rows. It must see exactly the rows that earlier
+    /// statements wrote.
     WrongRead,
-    /// A statement gets a wrong answer when it asks whether a row was written by that same
-    /// statement.
+    /// A statement checks whether it has itself written a row, and gets the wrong answer.
     WrongWriter,
     /// The committed table differs from the transaction's writes.
     WrongTable,

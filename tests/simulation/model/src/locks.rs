@@ -1,9 +1,9 @@
 //! Model check of READ COMMITTED transactions that take row locks while an optimistic transaction
-//! runs, in every interleaving.
+//! runs. Every interleaving is explored.
 //!
 //! The lock table is the production code. Commits are atomic steps here; the rest of this crate
-//! checks that they really are atomic. Each transaction increments its rows, so a commit that
-//! overwrites a version which the transaction has not read is a lost update.
+//! checks that they really are atomic. Each transaction increments its rows. An update is therefore
+//! lost if a commit overwrites a version that the committing transaction has not read.
 
 use bytes::Bytes;
 use locks::{Acquire, LEASE_TICKS, LockTable, Mode, Owner, Status, Wait};
@@ -22,8 +22,8 @@ pub enum Plan {
 /// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// A locked key is checked for changes only since the transaction's latest snapshot, not since
-    /// the key was read.
+    /// Deliberate bug: the transaction looks for changes to a locked key since its latest snapshot,
+    /// instead of since the time when it read the key.
     TrustLocks,
     /// After locking a row, the transaction reads it at the statement's older snapshot, and so can
     /// miss the commit of the lock's previous holder.
@@ -45,7 +45,7 @@ struct Transaction {
     steps: usize,
     is_done: bool,
     snapshot: u64,
-    /// Each key with the timestamp at which it was read.
+    /// Each key that the transaction has read, with the timestamp of the read.
     reads: Vec<(usize, u64)>,
 }
 

@@ -26,8 +26,9 @@ pub enum Property {
     F2,
     /// A refused transaction has not committed.
     A1,
-    /// A snapshot that is taken after an acknowledgement includes the commit. The model checks this
-    /// for acknowledgements from a delivery.
+    /// A snapshot that is taken after a commit was acknowledged includes that commit. The model
+    /// checks this for commits that the coordinator acknowledges because the journal has delivered
+    /// them to its node.
     L1,
 }
 
@@ -146,8 +147,10 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that no delivery acknowledged a commit whose timestamp was in the future. A transaction
-/// that began at that moment could have taken the true time as its snapshot, and missed the commit.
+/// Checks that no commit was acknowledged while its timestamp was still in the future. Otherwise a
+/// transaction that began at that moment could take the true time as its snapshot, and miss the
+/// commit. Only acknowledgements triggered by a journal delivery to the coordinator's node are
+/// checked.
 fn check_commit_waits(world: &World) -> Result<(), Violation> {
     for one in &world.transactions {
         if let (Some(now), Some(Outcome::Committed { tau_commit })) =
@@ -173,8 +176,8 @@ fn classes(request: &CommitRequest) -> impl Iterator<Item = (&bytes::Bytes, Conf
     written.chain(request.checks.iter().map(|check| (&check.key, check.class)))
 }
 
-/// Checks that no transaction committed between another one's snapshot and commit while using one
-/// of its keys in a conflicting way.
+/// Checks that no conflict was missed. If a transaction committed between another transaction's
+/// snapshot and commit, the two must not use the same key in conflicting ways.
 fn check_conflicts(world: &World) -> Result<(), Violation> {
     let request = |id| world.transactions.iter().find(|one| one.request.id == id);
     for (_, mine) in world.committed() {

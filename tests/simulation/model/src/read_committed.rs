@@ -7,20 +7,20 @@
 /// open.
 const COMMITS: u32 = 5;
 
-/// How a READ COMMITTED transaction checks at commit that no other transaction changed a key after
-/// this transaction locked it.
+/// The rule that a READ COMMITTED transaction uses at commit to validate a locked key. No other
+/// transaction may have changed the key since it was locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
-    /// Compares the key's final value with its value at each time the transaction locked or wrote
-    /// it. A node that cannot read row versions uses this rule.
+    /// Compares the key's final value with the values that it had whenever the transaction locked
+    /// or wrote it. This rule is used by a node that cannot read row versions.
     ValuesAtEachClaim,
     /// A deliberate bug: compares the final value only with the value at the time of the lock.
     ValuesAtFirstClaim,
 }
 
-/// A counterexample: a counter's values, and the indexes at which a transaction locks it and then
-/// writes its whole row.
+/// A counterexample in which an update is lost. `values` are the successive values of a counter. A
+/// transaction locks the counter at index `locked`, and writes its whole row at index `written`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LostUpdate {
     pub values: Vec<i32>,
@@ -28,9 +28,9 @@ pub struct LostUpdate {
     pub written: usize,
 }
 
-/// Checks the validation `rule` for a locking transaction that writes a counter. It tries every
-/// history in which each concurrent optimistic commit adds -1, 0 or 1 to the counter. Returns the
-/// number of cases in which the locking transaction commits, or a case that loses an update.
+/// Checks the validation `rule` for a locking transaction that writes a counter. Concurrent
+/// optimistic commits each add -1, 0 or 1 to the counter, and every such history is tried. Returns
+/// the number of cases in which the locking transaction commits, or a case that loses an update.
 pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     let mut commits = 0;
     for history in 0..3_i32.pow(COMMITS) {
@@ -72,8 +72,8 @@ fn overlaps(one: Booking, other: Booking) -> bool {
     one.0 < other.1 && other.0 < one.1
 }
 
-/// Every possible content of the bookings table that has no overlapping bookings and uses only the
-/// slots from `first` on. Each content is an ascending list of bookings.
+/// Enumerates all states of the bookings table in which no bookings overlap. Only the slots from
+/// `first` on are used. Each state is an ascending list of bookings.
 fn tables(first: u8) -> Vec<Vec<Booking>> {
     let mut all = vec![Vec::new()];
     for start in first..SLOTS {
@@ -84,9 +84,9 @@ fn tables(first: u8) -> Vec<Vec<Booking>> {
     all
 }
 
-/// Checks that no other transaction added a booking in the range from the booking `start` to the
-/// end of the booking `new`, while the table changed from `before` to `after`. A `start` of `None`
-/// means that the range has no lower bound.
+/// Checks that no other transaction added a booking to a range of slots while the table changed
+/// from `before` to `after`. The range begins at the booking `start`, and ends where the booking
+/// `new` ends. If `start` is `None`, the range has no lower bound.
 ///
 /// Returns `None` if a booking was added. Otherwise returns the `start` to use in the next
 /// validation.
@@ -105,11 +105,11 @@ fn validate_gap(
     inside.all(|other| before.contains(other)).then_some(start)
 }
 
-/// Checks a transaction that adds a booking (a range under an exclusion constraint). The
-/// transaction must validate that no booking was added in the gap between its own and the next
-/// lower one. It does so twice, while other transactions change the table arbitrarily. If that
-/// lower booking is deleted, the gap must extend to the booking below it; `grows: false` disables
-/// this rule.
+/// Checks the validation of a transaction that adds a booking (a range under an exclusion
+/// constraint). There is a gap between the new booking and the next lower one, and no other
+/// transaction may add a booking there. The transaction validates this twice, while other
+/// transactions change the table arbitrarily. If the lower booking is deleted, the gap must extend
+/// down to the next booking. `grows: false` disables that extension.
 ///
 /// Returns the number of cases in which the transaction commits, or two bookings that overlap.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {

@@ -212,7 +212,8 @@ pub fn transfers() -> Vec<Scenario> {
     ]
 }
 
-/// Scenarios in which a delivery on the coordinator's node races with the leader's reply.
+/// Scenarios in which a coordinator can learn of its commit in two ways, which race: the leader
+/// replies, or the journal delivers the commit to the coordinator's node.
 pub fn acknowledgements() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     let both = Budget { acknowledgements: 2, time: 1, ..NO_FAULTS };

@@ -123,8 +123,8 @@ pub enum Action {
 struct World {
     database: Database,
     transactions: [Transaction; TRANSACTIONS],
-    /// For each large transaction, the staged blocks for which a resolving commit (one that moves
-    /// the block's writes into the table) is in flight.
+    /// For each large transaction, the staged blocks that are being resolved. A block is resolved
+    /// by a commit that moves its writes into the table, and that commit is still in flight.
     resolving: [Set; TRANSACTIONS],
     has_forgotten: bool,
     /// For each key, the last transaction that committed a write to it. Reads must return this
@@ -167,9 +167,9 @@ impl Model {
         self.in_phase(database, Phase::Prepared, conflicts) != 0
     }
 
-    /// Whether transaction `own` must wait for staged writes to be moved into the table. It must if
-    /// its snapshot includes a committed large transaction whose writes to one of `keys` are still
-    /// staged.
+    /// Whether transaction `own` must wait for staged writes to be moved into the table. It must
+    /// wait if its snapshot includes a committed large transaction, and that transaction's writes
+    /// to one of `keys` are still staged.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
@@ -304,8 +304,9 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // This commit moves a staged block into the table. If the block still existed,
-                // leave the commit in flight, to model a duplicate of it that arrives later.
+                // This commit moves a staged block into the table. If the block still existed, the
+                // commit also stays in flight. That models a duplicate of the commit, which arrives
+                // later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)

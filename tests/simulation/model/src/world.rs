@@ -35,7 +35,8 @@ pub struct Budget {
     pub pushes: u8,
     /// How many more planned leader transfers may begin.
     pub transfers: u8,
-    /// How many more commits may be acknowledged from a delivery on their coordinator's node.
+    /// How many more commits a coordinator may acknowledge without the leader's reply, because the
+    /// journal has delivered the commit to the coordinator's node.
     pub acknowledgements: u8,
 }
 
@@ -176,8 +177,9 @@ pub struct Shard {
 pub struct HeldClosedTimestamp {
     pub term: u64,
     pub closed: ClosedTimestamp,
-    /// When the timestamp was closed, commits up to this timestamp were still being appended. They
-    /// may therefore appear in the journal later without violating the closed timestamp.
+    /// The highest timestamp among the commits that were still being appended when the closed
+    /// timestamp was issued. Commits up to this value may appear in the journal later, without
+    /// violating the closed timestamp.
     pub in_flight_up_to: Timestamp,
 }
 
@@ -187,7 +189,8 @@ pub struct Transaction {
     coordinator: Coordinator,
     started: bool,
     pub reported: Option<Outcome>,
-    /// The true time at which a delivery acknowledged the commit, if one did.
+    /// The true time at which the coordinator acknowledged the commit. Set only if the journal's
+    /// delivery of the commit triggered the acknowledgement.
     pub acknowledged_at: Option<Timestamp>,
     /// Every outcome that any adjudicator has sent for this transaction, whether or not the client
     /// received it.
@@ -291,7 +294,8 @@ impl World {
         world
     }
 
-    /// Injects a deliberate bug: a delivery acknowledges a commit without the commit wait.
+    /// Injects a deliberate bug: the coordinator acknowledges a commit as soon as the journal
+    /// delivers it, without the commit wait.
     #[must_use]
     pub fn without_commit_wait(self) -> World {
         World { skips_commit_wait: true, ..self }
@@ -742,11 +746,13 @@ impl World {
         self.committed().find(|(_, one)| one.id == id).map(|(_, one)| one.tau_commit)
     }
 
-    /// Reports a delivery to the transaction's coordinator. Returns whether that ended the commit.
+    /// Tells the transaction's coordinator that the journal has delivered the commit to the
+    /// coordinator's node. Returns whether the coordinator then reported an outcome.
     fn acknowledge_delivery(&mut self, transaction: usize) -> bool {
         let Some(tau_commit) = self.durable_at(transaction) else { return false };
-        // The lower bound of a correct clock is at most the true time, so no correct clock ends the
-        // commit wait sooner than this one.
+        // Pass the true time as the clock's lower bound. A correct clock's lower bound is never
+        // later than the true time, so this ends the commit wait as early as any correct clock
+        // could.
         let now = Timestamp(self.time);
         let earliest = if self.skips_commit_wait { Timestamp::MAX } else { now };
         self.coordinate(transaction, Event::Delivered { tau_commit, earliest });

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use self::disk::DiskStatus;
 pub use self::redundancy::Redundancy;
 
-/// The string that the status document shows, both as the node's state and as the condition of its
-/// storage, once storage has read a corrupt block.
+/// The string with which the status document reports that storage has read a corrupt block. It
+/// appears both as the node's state and as the condition of its storage.
 pub const CORRUPT: &str = "corrupt";
 
 /// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
@@ -77,8 +77,7 @@ pub struct NodeEntry {
     pub tags: Vec<String>,
     /// The connection error, if the node is unreachable.
     pub problem: Option<String>,
-    /// The node through which traffic to this entry's node is relayed while the direct link is
-    /// down.
+    /// If the direct link to this node is down, the id of the node that relays traffic to it.
     pub relayed_through: Option<u64>,
     /// The node's storage shard: `all`, `none`, or `K/N`.
     #[serde(default)]

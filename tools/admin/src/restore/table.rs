@@ -28,8 +28,8 @@ use crate::backup::{absolute, ask, print_line};
 use crate::local_node::LocalNode;
 use crate::status;
 
-// The environment variables of `quorate sql` are not bound to these options. Clap treats a set
-// variable as a given option, and would then demand `--table`.
+// These options do not read the environment variables of `quorate sql`. Clap would treat a variable
+// that is set as an option that was given, and would then demand `--table`.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One table")]
 pub struct TableOptions {

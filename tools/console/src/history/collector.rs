@@ -72,8 +72,9 @@ impl Collector {
         resources::points(&self.rings, self.end(), seconds)
     }
 
-    /// The last sampling interval that the charts show. It is the newest one that all answering
-    /// nodes have reported, but at most `MAXIMUM_DELAY_SLOTS` behind the newest sample of any node.
+    /// The last sampling interval that the charts show. This is the newest interval that all
+    /// answering nodes have reported. However, the charts never lag more than `MAXIMUM_DELAY_SLOTS`
+    /// intervals behind the newest sample of any node.
     fn end(&self) -> u64 {
         let newest = self.rings.values().filter_map(Ring::newest_slot).max().unwrap_or(0);
         let answering = self.reports.iter().filter_map(|one| self.rings.get(&one.node));

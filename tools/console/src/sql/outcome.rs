@@ -9,7 +9,7 @@ const MAXIMUM_ROWS: usize = 1_000;
 pub const MAXIMUM_BYTES: usize = 2 << 20;
 /// The memory that one result value uses in addition to its text.
 const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
-/// The maximum number of statement results that are kept for one script. Of a longer script, the
+/// The maximum number of statement results that are kept for one script. If a script has more, the
 /// first results and the last result are kept.
 const MAXIMUM_TABLES: usize = 100;
 const MAXIMUM_NOTICES: usize = 100;

@@ -76,7 +76,7 @@ impl ReplySocket {
         };
         let on: libc::c_int = 1;
         let length = size_of_val(&on) as libc::socklen_t;
-        // SAFETY: both options read one `int`, which `on` is.
+        // SAFETY: each of the two possible socket options takes one `int`, and `on` is an `int`.
         let code = unsafe {
             libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const on).cast(), length)
         };
@@ -93,8 +93,8 @@ impl ReplySocket {
             let mut buffer =
                 libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
             let mut message = origin.message(&mut buffer);
-            // SAFETY: each pointer of the message is to a live, writable buffer of the length given
-            // beside it.
+            // SAFETY: each pointer in `message` points to a live, writable buffer, whose length is
+            // stored next to the pointer.
             let count = unsafe { libc::recvmsg(self.0.as_raw_fd(), &raw mut message, 0) };
             let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
             origin.peer_length = message.msg_namelen;
@@ -110,8 +110,8 @@ impl ReplySocket {
             let iov_base = bytes.as_ptr().cast_mut().cast();
             let mut buffer = libc::iovec { iov_base, iov_len: bytes.len() };
             let message = origin.message(&mut buffer);
-            // SAFETY: each pointer of the message is to a live buffer of the length given beside
-            // it, which is only read.
+            // SAFETY: each pointer in `message` points to a live buffer, whose length is stored
+            // next to the pointer. `sendmsg` only reads the buffers.
             let count = unsafe { libc::sendmsg(self.0.as_raw_fd(), &raw const message, 0) };
             if count < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
         };

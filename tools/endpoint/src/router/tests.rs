@@ -1,5 +1,5 @@
-//! The routing rules. Node 2 of cluster `a` has the addresses `a2:1` (SQL), `a2:2` (reader) and
-//! `a2:3` (HTTP).
+//! Tests of the routing rules. In these tests, node 2 of cluster `a` has the addresses `a2:1`
+//! (SQL), `a2:2` (reader) and `a2:3` (HTTP).
 
 use topology::ClusterRole::{Fenced, Primary, Seeding, Standby, Switching};
 
@@ -75,7 +75,7 @@ fn primary_and_standby() -> Fixture {
 }
 
 #[test]
-fn switchover_has_no_writer_until_new_primary_reports() {
+fn endpoint_routes_no_writes_during_a_switchover_until_the_new_primary_answers() {
     let mut fixture = primary_and_standby();
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
     assert_eq!(fixture.addresses(Service::Reader), "b1:1");
@@ -127,7 +127,7 @@ fn endpoint_routes_no_writes_while_two_clusters_claim_to_be_primary() {
 }
 
 #[test]
-fn unready_seeding_and_fenced_nodes_get_no_connections() {
+fn endpoint_skips_nodes_that_are_not_ready_or_seeding_or_fenced() {
     let mut fixture = primary_and_standby();
     let (writer, reader) = (fixture.first(Service::Writer), fixture.first(Service::Reader));
     fixture.report_node("a", Node { ready: false, ..node("a", 1) }, Primary, 1);

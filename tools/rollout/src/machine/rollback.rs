@@ -61,16 +61,17 @@ impl Upgrade {
         if is_late { self.blocked(context, &problem) } else { context.wait(&problem) }
     }
 
-    /// Explains why the node `next` must not be stopped now. If `next` is `None`, explains why the
-    /// rollback is not complete yet. Returns `None` if there is no obstacle.
+    /// Returns the reason why the node `next` must not be stopped now. If no node is given, returns
+    /// the reason why the rollback is not complete yet. The result is `None` if there is no such
+    /// reason.
     fn obstacle(&self, context: &Context<'_>, next: Option<&Observation>) -> Option<String> {
         let view = context.view;
         let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());
         for (id, previous) in &self.progress.previous {
             let Some(node) = view.node(*id) else {
-                // The node is not among the observed nodes. If every node of the policy could be
-                // observed, this one has been removed from the cluster and from the policy, and
-                // needs no rollback.
+                // This node was not observed. If all nodes in the policy were observed, this node
+                // must have been removed from both the cluster and the policy. It then needs no
+                // rollback.
                 match unobserved() {
                     Some(reason) => return Some(reason),
                     None => continue,

@@ -50,8 +50,8 @@ fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
     assert_eq!(fleet.versions, [1; 4]);
 }
 
-/// Runs a rollout, kills it at its `point`-th opportunity to be killed, and runs it again. Returns
-/// `None` if the first rollout ended before that point.
+/// Runs a rollout, kills it, and runs it again. The possible moments for the kill are numbered, and
+/// `point` selects one. Returns `None` if the first rollout ended before that moment.
 fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     let (mut fleet, mut chances) = (Fleet::new(defect), 0..);
     let rollout = fleet.prepare(NEW).expect("accepted");
@@ -115,7 +115,7 @@ fn end_of_maintenance_window_pauses_rollout_between_nodes() {
 }
 
 #[test]
-fn rollback_of_a_rollout_blocks_rather_than_lose_quorum() {
+fn rollout_pauses_its_rollback_if_a_restart_would_lose_the_quorum() {
     let mut fleet = Fleet::new(Defect::None);
     let outcome = fleet.drive(fleet.prepare(NEW).expect("accepted"), |fleet| {
         fleet.nodes[DEV_A][2].is_running &= !fleet.nodes[DEV_A][1].is_drained;

@@ -112,8 +112,8 @@ impl Upgrade {
         }
     }
 
-    /// Counts the process exits and the session or query processor crashes of upgraded nodes.
-    /// Returns a description of the cause if their sum exceeds `max_crashes`.
+    /// Counts the crashes of the upgraded nodes: process exits, session crashes and query processor
+    /// crashes. If the total exceeds `max_crashes`, returns a description of the cause.
     fn crashes(&mut self, context: &Context<'_>) -> Option<String> {
         let (mut crashes, mut cause) = (0, None);
         for node in context.view.observed() {

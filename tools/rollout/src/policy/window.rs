@@ -97,8 +97,8 @@ impl Schedule {
         if self.is_open(now) {
             return now;
         }
-        // Collect the times at which a window can open: its start time, which occurs twice if the
-        // clock is set back, and any clock change that jumps into the window.
+        // Collect the times at which a window can open. It opens at its start time, which occurs
+        // twice if the clock is set back. It also opens if a clock change jumps into the window.
         let mut candidates = Vec::new();
         let today = self.zone.to_datetime(now.timestamp()).date();
         for day in today.series(1.day()).take(SEARCH_DAYS) {

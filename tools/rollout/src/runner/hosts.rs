@@ -20,8 +20,8 @@ const UNEXPECTED: &str = "the agent gave an unexpected answer";
 
 pub struct Hosts<'a, A> {
     local: &'a Agent<A>,
-    /// The binary last seen on each node, keyed by the cluster's name and the node's position in
-    /// the rollout's policy file.
+    /// The binary that each node ran when it was last observed. The key is the cluster's name and
+    /// the node's position in the rollout's policy file.
     binaries: RefCell<HashMap<(String, usize), Binary>>,
 }
 

@@ -38,9 +38,9 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
-    // Use another anonymous record type first. The record type in the statement `pairs` then gets
-    // an id that a new query processor would not assign to it, so the test notices if the id is not
-    // preserved.
+    // Use another anonymous record type first. This shifts the id of the record type in the
+    // statement `pairs`. A new query processor would assign that type a different id, so the test
+    // notices if the id is not preserved.
     run(&client, "select to_json(s) from (select 1 as earlier) s").await;
     run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");

@@ -6,7 +6,7 @@ use tests::{Options, Server};
 use super::{cluster, isolated, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn setval_restart_and_last_value_apply_on_all_nodes() {
+async fn sequence_changes_by_setval_or_alter_sequence_are_seen_on_all_nodes() {
     let mut servers = cluster();
     let clients = futures::future::join_all(servers.iter().map(connect)).await;
     run(&clients[0], "create table t (id serial primary key)").await;

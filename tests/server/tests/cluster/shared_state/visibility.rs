@@ -48,7 +48,7 @@ async fn system_views_hide_other_roles_and_databases() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn schema_usage_is_required_for_names_but_not_stored_definitions() {
+async fn schema_usage_privilege_is_checked_only_when_a_statement_names_the_object() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(

@@ -21,7 +21,7 @@ fn exported(server: &Server) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_keeps_a_prefix_of_commits_and_exports_the_rest() {
+async fn failover_keeps_a_prefix_of_commits_and_exports_the_lost_ones() {
     let mut old = Server::start(small());
     run(&old, "create type mood as enum ('good'); create table log (n int primary key, id serial unique, m mood default 'good');
          create table page (id int primary key, hits bigint default 0 with (merge = delta)); insert into page values (1), (2)").await;
@@ -136,7 +136,7 @@ async fn failover_fences_a_live_primary_and_keeps_or_exports_every_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_skip_sequences_advances_past_lost_values() {
+async fn failover_with_skip_sequences_option_does_not_reuse_lost_sequence_values() {
     let mut old = Server::start(small());
     run(&old, "create sequence up; create sequence down increment -2; select nextval('up')").await;
     let (mut new, mut other) = (global::standby(&old, small()), global::standby(&old, small()));

@@ -12,8 +12,8 @@ mod switchover;
 use tests::connect::connect;
 use tests::{Options, Server};
 
-/// Options with two adjudicator shards, which still exercise multi-shard commits at half the cost
-/// of the default.
+/// Options with two adjudicator shards. Two are enough to exercise multi-shard commits, and cost
+/// half as much as the default.
 fn small() -> Options {
     Options::adjudicators(2)
 }

@@ -20,7 +20,7 @@ fn has_error(status: &Value, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_removal_survives_restart_and_failover_starts_a_new_global_database() {
+async fn removed_standby_stays_fenced_until_a_failover_makes_it_independent() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     assert_eq!(global::run(&primary, &["remove-standby", &id]).1["outcome"], "done");
@@ -36,7 +36,7 @@ async fn standby_removal_survives_restart_and_failover_starts_a_new_global_datab
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn promoted_standby_becomes_independent_on_learning_that_its_primary_had_removed_it() {
+async fn promoted_standby_becomes_independent_when_it_learns_of_its_removal() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     standby.kill();

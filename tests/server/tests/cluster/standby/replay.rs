@@ -1,5 +1,5 @@
-//! After a failover, replays the exported commits that the new primary never received, and compares
-//! the result with the old primary.
+//! Tests the replay of the commits that a failover lost. The old primary exports them, they are
+//! replayed on the new primary, and the result is compared with the old primary's rows.
 
 use std::path::Path;
 
@@ -138,9 +138,9 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
     None
 }
 
-/// Turns on the setting `replay.overwrite` in each transaction of the script of exported commits.
-/// Replaying a table rewrite may then overwrite existing values, which is needed if the old row
-/// versions were garbage collected before the export.
+/// Edits the script of exported commits, so that each of its transactions turns on
+/// `replay.overwrite`. With that setting, replaying a table rewrite may overwrite existing values.
+/// This is needed if the old row versions were garbage collected before the export.
 fn overwriting(script: &str) -> String {
     script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
 }
@@ -228,19 +228,19 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_reproduces_the_old_primarys_rows() {
+async fn replaying_commits_lost_in_a_failover_reproduces_the_old_primarys_rows() {
     let changes = lose_and_replay(false).await;
     assert!(changes.iter().any(|change| change["old"]["se lect"] == "single"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_works_after_old_row_versions_are_collected() {
+async fn commits_lost_in_a_failover_can_be_replayed_after_garbage_collection() {
     let changes = lose_and_replay(true).await;
     assert!(changes.iter().any(|change| change["ctid"].is_string()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_of_a_table_rewrite_stops_before_deleting_newer_rows() {
+async fn replaying_a_lost_table_rewrite_refuses_to_delete_newer_rows() {
     for retention in ["1h", "1s"] {
         let mut old = Server::start(small().with(&["--version-retention", retention]));
         run(
@@ -270,7 +270,7 @@ async fn lost_commit_replay_of_a_table_rewrite_stops_before_deleting_newer_rows(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_of_a_rewrite_after_gc_stops_before_overwriting_newer_values() {
+async fn replaying_a_lost_table_rewrite_after_gc_refuses_to_overwrite_newer_values() {
     let mut old = Server::start(small().with(&["--version-retention", "1s"]));
     let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
                   create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
@@ -310,7 +310,7 @@ async fn lost_commit_replay_of_a_rewrite_after_gc_stops_before_overwriting_newer
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_commit_replay_after_gc_stops_at_a_bulk_load_that_the_standby_partly_received() {
+async fn replaying_lost_commits_after_gc_stops_at_a_partly_replicated_bulk_load() {
     let options = ["--version-retention", "1s", "--concurrency", "locking"];
     let mut old = Server::start(small().with(&options));
     run(&old, "create table other (v int)").await;

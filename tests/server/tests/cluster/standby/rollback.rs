@@ -30,10 +30,10 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
         if status["error"].to_string().contains("the timelines have diverged") {
             return status["lag_seconds"].is_null().then_some(true);
         }
-        // The standby does not always report that its history differs from the primary's. If the
-        // rolled-back primary starts slowly, it may append so many ceiling entries that the
-        // standby's saved journal positions are also valid in the primary's new history. In that
-        // case the standby must have all rows.
+        // Accept a standby that reports no divergence, provided that it has all rows. This can
+        // happen if the rolled-back primary starts slowly. The primary then appends so many ceiling
+        // entries that the standby's saved journal positions are also valid in the primary's new
+        // history.
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {

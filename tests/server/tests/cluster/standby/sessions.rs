@@ -63,13 +63,13 @@ async fn switch_over(node: &Server, standby: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn switchover_ends_listen_and_advisory_lock_sessions_in_query_processor_processes() {
+async fn switchover_ends_sessions_using_listen_or_advisory_locks_in_child_processes() {
     let primary = Server::start(small().with(&["--qp-isolation", "process"]));
     switch_over(&primary, &global::standby(&primary, small())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn switchover_ends_listen_and_advisory_lock_sessions_on_a_reader_node() {
+async fn switchover_ends_sessions_using_listen_or_advisory_locks_on_a_reader_node() {
     let options = || forming::stall_tolerant(Options::adjudicators(1));
     let primary = Server::start(options());
     let readers = forming::join(&primary, vec![options().with(&["--role", "reader"])]);
@@ -77,7 +77,7 @@ async fn switchover_ends_listen_and_advisory_lock_sessions_on_a_reader_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_ends_listen_and_advisory_lock_sessions_after_query_processor_recycling() {
+async fn failover_ends_recycled_sessions_using_listen_or_advisory_locks() {
     let primary = Server::start(small().with(&["--qp-max-age", "1s"]));
     let standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;

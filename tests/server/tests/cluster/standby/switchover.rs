@@ -14,7 +14,7 @@ use tokio_postgres::{Config, NoTls};
 use super::{catch_up, run, seeded_bytes, small};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_sessions_drivers_and_transaction_outcomes_follow_a_switchover() {
+async fn clients_keep_working_and_can_query_transaction_outcomes_after_a_switchover() {
     let first = Server::start(small().with(&["--qp-isolation", "process"]));
     run(&first, "create table t (id serial primary key)").await;
     let second = global::standby(&first, small());

@@ -26,7 +26,8 @@ fn commands_reach_no_node_from_a_missing_empty_or_stale_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     assert_no_node(&folder.path().join("missing"));
     assert_no_node(folder.path());
-    // Imitates the files left by a crash, whose ports another node has since taken.
+    // Imitate the files that a crashed node leaves behind. The ports named in them now belong to
+    // another node.
     let other = Server::start(Options::default());
     for file in ["lock", "running.json"] {
         std::fs::copy(other.data_directory().join(file), folder.path().join(file)).expect("copied");

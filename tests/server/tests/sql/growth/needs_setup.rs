@@ -1,6 +1,6 @@
-//! Runs the queries of `tests/growth` on PostgreSQL 16 too, and compares the results and the times
-//! with Quorate's. Also checks that a query is marked `[grows]` only if PostgreSQL reads more rows
-//! for it as the tables grow.
+//! Runs the queries of `tests/growth` on both PostgreSQL 16 and Quorate, and compares the results
+//! and the times. Also checks the queries marked `[grows]`: PostgreSQL must read more rows for them
+//! as the tables grow.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
 use std::fs::{self, Permissions};
@@ -19,8 +19,8 @@ use super::{SIZES, grows, loaded};
 /// The user id of `nobody`. If the test runs as root, it starts PostgreSQL as this user, because
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
-/// How often each timed query is executed. A prepared statement may switch to a generic plan after
-/// five executions; with this many, the median reflects the plan that it finally uses.
+/// How many times each timed query is executed. A prepared statement may switch to a generic plan
+/// after five executions. This count is high enough for the median time to reflect the final plan.
 const TIMED_RUNS: usize = 15;
 
 struct Postgres {
@@ -69,8 +69,9 @@ impl Drop for Postgres {
     }
 }
 
-/// Compares Quorate's results with PostgreSQL's, and checks that PostgreSQL reads more rows at the
-/// larger size for each query marked `[grows]`. The rows that Quorate reads are not measured here.
+/// Compares Quorate's results with PostgreSQL's. For each query marked `[grows]`, also checks that
+/// PostgreSQL reads more rows from the larger tables. The rows that Quorate reads are not measured
+/// here.
 #[test]
 fn growth_query_results_and_rows_read_scaling_match_postgresql() {
     let node = Server::start(Options::default());

@@ -9,8 +9,8 @@ use tests::{Options, Server, forming};
 
 use super::run;
 
-/// Each migration keeps the columns `id` and `n` of `t`, and all values. `|` separates its
-/// requests.
+/// The migrations to test. Each one preserves the columns `id` and `n` of table `t`, and all
+/// values. A `|` separates the requests of one migration.
 const MIGRATIONS: &[&str] = &[
     "begin| alter table t add m bigint| update t set m = n| alter table t drop n
      | alter table t rename m to n| commit",

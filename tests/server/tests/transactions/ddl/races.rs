@@ -1,8 +1,9 @@
-//! Races each kind of DDL against each kind of write and DDL on two nodes, in both commit orders.
-//! The result must equal a serial order of the transactions that committed, and pg_dump must work.
+//! Tests DDL races on two nodes. Each kind of DDL runs concurrently with each kind of write and
+//! each kind of DDL, in both commit orders. The result must equal that of a serial order of the
+//! transactions that committed, and pg_dump must work.
 //!
-//! By default a seeded sample runs. `RACES=all` runs every pair, `RACES=N` that many races,
-//! `RACE=N` only race N.
+//! By default a seeded sample runs. `RACES=all` runs every pair, `RACES=N` runs N races, and
+//! `RACE=N` runs only race number N.
 
 use std::collections::HashMap;
 use std::process::Command;

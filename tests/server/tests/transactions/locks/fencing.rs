@@ -11,7 +11,7 @@ use super::outcome::final_status;
 use super::{TIMEOUT, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_node_cannot_commit_after_its_lock_expires_or_its_transaction_is_reported_aborted() {
+async fn paused_node_cannot_commit_with_an_expired_lock_or_after_a_reported_abort() {
     // Prevent leader elections. A new leader would reject the old snapshots as too old, and the
     // test would pass even if commits under an expired lock were not refused.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);

@@ -30,7 +30,7 @@ fn in_processes() -> Options {
     Options::default().with(&["--qp-isolation", "process"])
 }
 
-/// Starts three nodes whose timeouts are long enough that they keep their locks if the test machine
+/// Starts three nodes with long timeouts, so that the nodes keep their locks if the test machine
 /// stalls.
 fn stable_cluster(options: Options) -> Vec<Server> {
     forming::nodes(3, &forming::stall_tolerant(options))

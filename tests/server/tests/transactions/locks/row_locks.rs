@@ -59,7 +59,7 @@ const REFUSED: [(&str, &str); 10] = [
 ];
 
 #[tokio::test]
-async fn locking_clause_conflicts_with_updates_of_exactly_its_rows() {
+async fn select_for_update_or_share_conflicts_only_on_the_rows_that_it_locks() {
     let mut wrong = Vec::new();
     for table in [PLAIN, PARTITIONED] {
         let server = Server::start(Options::default());

@@ -34,12 +34,12 @@ async fn optimistic_and_locking_transactions_can_write_the_same_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_locks_order_ddl_and_writers() {
+async fn table_locks_make_ddl_and_writers_wait_for_each_other() {
     check(&[Server::start(locking(Options::default()))], TABLE_LOCKS, Protocol::Simple).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_locks_order_ddl_and_writers_across_nodes() {
+async fn table_locks_make_ddl_and_writers_wait_for_each_other_across_nodes() {
     check(&stable_cluster(locking(Options::default())), TABLE_LOCKS, Protocol::Extended).await;
 }
 

@@ -54,9 +54,9 @@ async fn unique_index_builds_that_spill_report_the_duplicate_key() {
     assert_intact(&server);
 }
 
-/// A writer starts at a different point of each index build. A build that it interrupts falls back
-/// from the sorted bulk load to a row-by-row backfill. The test checks only that the indexes are
-/// intact.
+/// Each index build is interrupted by a writer, which starts at a different point each time. An
+/// interrupted build falls back from the sorted bulk load to a row-by-row backfill. The test checks
+/// only that the indexes are intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn sorted_index_build_is_complete_when_a_writer_interrupts() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));

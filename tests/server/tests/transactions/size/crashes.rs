@@ -15,12 +15,12 @@ use tests::{Options, Server, command, forming, global};
 use super::{LIMIT, run, spilling};
 
 const DEFAULT_ROWS: u64 = 1_000;
-/// The disk space allowed in addition to the live rows: for transaction outcomes, the catalog, the
-/// rows' padding, and garbage that is too small to trigger a compaction.
+/// The disk space that the test allows in addition to the live rows. It covers transaction
+/// outcomes, the catalog, the rows' padding, and garbage that is too small to trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
-/// The disk space that the test allows per row. A row and its index entry compress to three
-/// quarters of this, so the limit is exceeded if garbage collection leaves one old version of each
-/// row.
+/// The disk space that the test allows per row. A compressed row and its index entry take three
+/// quarters of this. The limit is therefore exceeded if garbage collection leaves one old version
+/// of each row.
 const BYTES_PER_ROW: u64 = 30;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -35,9 +35,9 @@ fn limit() -> Duration {
     LIMIT + Duration::from_millis(row_count() / 4)
 }
 
-/// The node options for these tests. The test's transaction must spill to disk. With the default
-/// row count (`LARGE_ROWS`), that needs a small memory limit. With a very large row count, it
-/// spills under the default options.
+/// The node options for these tests, chosen so that the test's transaction spills to disk. With the
+/// default row count (`LARGE_ROWS`), the options set a small memory limit. With a very large row
+/// count, the default limit is small enough.
 fn options() -> Options {
     let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
     options.with(&["--version-retention", "3s"])
@@ -128,9 +128,9 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // Spread the kills over the time that the commit takes: divide that time into one interval
-        // per kill, and kill at a random point of this round's interval. The early intervals are
-        // shorter, because the commit becomes durable early in that time.
+        // Spread the kills over the duration of the commit. The duration is divided into one
+        // interval per round, and each round kills at a random point of its interval. The early
+        // intervals are shorter, because the commit becomes durable near the start.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
         let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
         tokio::time::sleep(delay).await;

@@ -200,7 +200,7 @@ async fn large_values_and_keys_survive_a_restart() {
 /// A large transaction must not stage the rows of temporary tables, because staged rows reach
 /// standbys and backups.
 #[tokio::test]
-async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
+async fn large_transaction_commits_temporary_table_rows_without_staging_them() {
     for options in [spilling(), isolated(spilling())] {
         let server = Server::start(options);
         let (client, other) = (connect(&server).await, connect(&server).await);
@@ -224,7 +224,7 @@ async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_transaction_survives_a_new_standby_but_not_a_switchover() {
+async fn open_large_transaction_is_aborted_by_a_switchover_but_not_by_adding_a_standby() {
     let primary = Server::start(spilling());
     let (standby, client) = (global::standby(&primary, spilling()), connect(&primary).await);
     run(&client, TABLES).await;

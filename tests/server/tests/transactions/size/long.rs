@@ -16,8 +16,8 @@ fn short_retention() -> Options {
     Options::default().with(&["--version-retention", "3s"])
 }
 
-/// Writes for twice the retention of [`short_retention`], so that every unpinned old version is
-/// collected.
+/// Keeps writing for twice the version retention that [`short_retention`] sets. Every old row
+/// version that no snapshot pins is then garbage collected.
 async fn outlast_retention(client: &Client) {
     let until = value(client, "select now() + interval '6 seconds'").await;
     let write = format!("update clock set n = n + 1 returning now() > '{until}'");
@@ -31,7 +31,7 @@ const TABLES: &str = "create table clock as select 0 n; create table gone as sel
 
 /// Checks: I2, S2
 #[tokio::test]
-async fn imported_snapshot_survives_exporter_commit_processor_recycling_and_drop_table() {
+async fn imported_snapshot_stays_readable_after_its_exporter_commits() {
     let mut nodes = vec![Server::start(short_retention())];
     let gateway = isolated(short_retention()).with(&["--role", "gateway", "--qp-max-age", "2s"]);
     nodes.extend(forming::join(&nodes[0], vec![gateway]));
@@ -53,9 +53,9 @@ async fn imported_snapshot_survives_exporter_commit_processor_recycling_and_drop
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // Wait until heartbeats have told the other node that the imported snapshot is in use, so that
-    // it keeps the snapshot's row versions. Time is measured here in query processor restarts. The
-    // test waits for three, because the first could happen immediately.
+    // Wait until heartbeats have told the other node that the imported snapshot is in use. That
+    // node then keeps the snapshot's row versions. The test measures this wait by counting query
+    // processor restarts. It waits for three, because the first could happen immediately.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;

@@ -12,7 +12,7 @@ use tests::{Options, Server, forming};
 use super::{LIMIT, run, value, wait_for_metric};
 
 #[tokio::test]
-async fn tenants_spread_over_storage_shards_and_a_gateway_batches_its_unique_checks() {
+async fn bulk_writes_on_a_gateway_node_spread_over_storage_shards_and_batch_unique_checks() {
     let first = Server::start(Options::default());
     let half = |share| Options::default().with(&["--role", "storage", "--share", share]);
     let others = forming::join(

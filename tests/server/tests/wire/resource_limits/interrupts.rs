@@ -1,4 +1,5 @@
-//! Long loops see `statement_timeout` and cancel requests, and do not block other connections.
+//! Tests that statements with long loops react to `statement_timeout` and to cancel requests, and
+//! do not block other connections.
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use tests::{Options, Server};
 const OVERSIZED: &str = "to_jsonb(repeat('x', 75000))";
 
 #[tokio::test]
-async fn oversized_keys_are_refused_and_can_be_searched_for() {
+async fn oversized_keys_are_refused_in_writes_but_allowed_in_searches() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = format!(

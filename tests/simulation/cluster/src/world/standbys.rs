@@ -31,8 +31,8 @@ const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]
 struct Site {
-    /// The machine's `incarnation` (which identifies one start of its process) at the time when
-    /// `service` was started.
+    /// Identifies the process in which `service` was started, by the machine's `incarnation`. Each
+    /// start of the machine's process has a new incarnation.
     incarnation: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
@@ -273,9 +273,9 @@ fn has_diverged(status: &Status) -> bool {
     status.error == Some(Error::Diverged.to_string())
 }
 
-/// Whether the cluster needs the `rejoin` command to follow the primary again. In the simulator a
-/// fenced former primary needs it too: a real one first exports its lost commits, but that needs
-/// SQL, which the simulator lacks.
+/// Whether the cluster needs the `rejoin` command to follow the primary again. In the simulator, a
+/// fenced former primary also needs that command. A real one would first export its lost commits,
+/// but the export needs SQL, which the simulator lacks.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

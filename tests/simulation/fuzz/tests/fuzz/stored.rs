@@ -45,7 +45,8 @@ const TEXTS: &[&str] = &[
     "a & !b",
 ];
 
-/// A few random values, of types that accept one of the sample texts.
+/// Generates a few random values with their types. Each value is parsed from one of the sample
+/// texts.
 fn values(random: &mut StdRng) -> (Vec<Datum>, Vec<Oid>) {
     let formats = Formats::default();
     let context = InputContext { formats: &formats, now: 0 };

@@ -1,5 +1,6 @@
-//! Commits that are acknowledged from a delivery on the coordinator's node: every interleaving
-//! upholds the properties, and the commit wait is needed.
+//! Model checks of early acknowledgement: a coordinator may acknowledge a commit once the journal
+//! has delivered it to the coordinator's node. Every interleaving must uphold the properties, and
+//! skipping the commit wait must violate one.
 
 use model::{Action, Property, World, explore, scenarios};
 use protocol::transaction::Outcome;
@@ -8,7 +9,7 @@ const MAX_STATES: usize = 1_500_000;
 
 /// Checks: L1, D1, D2, I1, A1
 #[test]
-fn acknowledgement_from_a_delivery_upholds_the_commit_protocols_safety_properties() {
+fn acknowledging_a_commit_when_its_journal_entry_arrives_is_safe() {
     for scenario in scenarios::acknowledgements() {
         let report = explore(&scenario.world(None), MAX_STATES);
         assert!(report.found.is_none(), "{}: {}", scenario.name, report.trace());
@@ -22,14 +23,14 @@ fn lone_commit() -> World {
 }
 
 #[test]
-fn acknowledgement_from_a_delivery_without_the_commit_wait_is_caught() {
+fn model_checker_catches_an_early_acknowledgement_that_skips_commit_wait() {
     let report = explore(&lone_commit().without_commit_wait(), MAX_STATES);
     let found = report.found.as_ref().map(|(violation, _)| violation.property);
     assert_eq!(found, Some(Property::L1), "{}", report.trace());
 }
 
 #[test]
-fn delivery_acknowledges_a_commit_before_the_leader_has_replied() {
+fn coordinator_can_acknowledge_a_delivered_commit_before_the_leader_replies() {
     let mut world = lone_commit();
     let acknowledge = Action::AcknowledgeDelivery { transaction: 0 };
     while world.committed().next().is_none() {

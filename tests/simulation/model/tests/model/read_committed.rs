@@ -1,5 +1,6 @@
-//! Model check of how a READ COMMITTED transaction checks in storage that its locked rows are
-//! unchanged. The rules must be correct, and leaving out any one of them must cause a violation.
+//! A READ COMMITTED transaction verifies in storage that its locked rows are unchanged. These tests
+//! model-check the rules for doing so. The rules must be correct, and leaving out any one of them
+//! must cause a violation.
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 

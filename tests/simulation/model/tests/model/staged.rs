@@ -1,4 +1,4 @@
-//! Model check of large transactions, and of revalidation, in which a transaction checks for
+//! Model checks of large transactions and of revalidation. A transaction that revalidates looks for
 //! conflicts in storage instead of in the conflict history. All interleavings must be correct, and
 //! leaving out any one rule of the protocol must cause a violation.
 

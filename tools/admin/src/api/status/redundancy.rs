@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redundancy {
-    /// The number of available voters in the journal that has the fewest.
+    /// The lowest number of available voters that any journal has.
     pub voters_available: usize,
     pub voters_wanted: usize,
-    /// The number of available replicas of the storage shard that has the fewest.
+    /// The lowest number of available replicas that any storage shard has.
     pub copies_available: usize,
     pub copies_wanted: usize,
 }

@@ -7,8 +7,8 @@ pub use sql_text::quote_always as quote;
 
 use crate::local_node::SqlTarget;
 
-/// Session settings that override any role or database default which would change the text form of
-/// values, hide rows, or abort the copy.
+/// The session settings for a table restore. They override role and database defaults that could
+/// change the text form of values, hide rows, or abort the copy.
 const SETTINGS: &str = "\
     SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0;
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;

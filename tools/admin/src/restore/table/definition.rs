@@ -166,8 +166,8 @@ impl Definition {
         elements.join(", ")
     }
 
-    /// Switches all columns to built-in types, whose values can be loaded whatever types the
-    /// running cluster defines. Returns whether any type changed.
+    /// Switches all columns to built-in types. Their values can be loaded no matter which types the
+    /// running cluster defines. Returns whether any column's type changed.
     pub fn use_plain_types(&mut self) -> bool {
         let mut has_changed = false;
         for column in &mut self.columns {
@@ -296,9 +296,9 @@ async fn read_columns(
     Ok(columns)
 }
 
-/// Describes the type `root` as a set of strings: one for each user-defined type that it contains,
-/// and one for each enum label. A type that has only gained enum labels therefore has a superset of
-/// its old description.
+/// Describes the type `root` as a set of strings. The set has one string for each user-defined type
+/// that `root` contains, and one for each enum label. If a type has only gained enum labels, its
+/// new set is therefore a superset of its old one.
 async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Error> {
     let (mut facts, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([0]), vec![root]);
     while let Some(oid) = pending.pop() {

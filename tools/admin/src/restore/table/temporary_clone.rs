@@ -75,8 +75,8 @@ impl<'a> TemporaryClone<'a> {
         };
         origin.write(&path)?;
         let engine = open_engine(&path.join("storage"))?;
-        // Protect the archive's files from deletion with a pin of kind `PinKind::Restore`, because
-        // such a pin expires if this process is killed.
+        // Protect the archive's files from deletion with a pin. Use `PinKind::Restore`, because a
+        // pin of that kind expires if this process is killed.
         archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
         write_identity(lock, archive)?;
         write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;

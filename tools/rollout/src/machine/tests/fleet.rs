@@ -46,8 +46,9 @@ pub enum Defect {
     NeverReady,
     DiskFull,
     FailsCheck,
-    /// Nodes on the new binary exit half an hour after the simulation starts. The two defects below
-    /// appear at that time too, and each affects all upgraded nodes at once.
+    /// Nodes on the new binary exit half an hour after the simulation starts. `PanicsLater` and
+    /// `CannotCommitLater` begin at the same time. Each of these defects affects all upgraded nodes
+    /// at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,

@@ -1,9 +1,9 @@
 //! The tasks that a node runs in a simulation of standbys: replication, and a workload whose rows
 //! reveal which commits a cluster has.
 //!
-//! Each write adds a row that names the previous write, and points a head row at the new row. In
-//! any state that a primary has had, the rows therefore form a single chain from the head row, and
-//! no other row exists.
+//! Each write adds a row that names the previous write, and updates a special head row to point to
+//! the new row. On a primary, the rows therefore always form a single chain that starts at the head
+//! row, and no other row exists.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
